@@ -26,8 +26,10 @@ def status(address: str) -> Question[NodeStatus]:
     def read(caller: CallerState, body: bytes) -> NodeStatus:
         node_status = requests.decode_status(body)
         nodes = caller.client_state.nodes
-        nodes.reached(nodes.way_to(address), node_status.address)
-        nodes.learn_from(node_status)
+        # The address at which the client reaches a node may differ from the node's own address.
+        dialled_address = nodes.way_to(address)
+        nodes.reached(dialled_address, node_status.address)
+        nodes.learn_from(node_status)  # the cluster's members
         return node_status
 
     return Question(Kind.STATUS, b"", Kind.STATUS_REPLY, read, address)
@@ -83,7 +85,8 @@ def statistics(
 
 def log(from_index: int, limit: int | None, local: str | None) -> ItemSteps:
     """Yield up to `limit` committed entries as Items, page by page. The log is read from
-    `from_index` up to the commit index of the first reply."""
+    `from_index` up to the commit index of the first reply. It is read from the leader, or from the
+    node at the address `local`."""
     checked_integer(from_index, "from_index")
     limit = checked_limit(limit)
     if local is not None:
@@ -100,7 +103,8 @@ def log(from_index: int, limit: int | None, local: str | None) -> ItemSteps:
         if last_index is None:
             last_index = commit_index
         yield Items([entry for entry in entries if entry.index <= last_index])
-        if next_index > last_index or next_index <= from_index:
+        has_advanced = next_index > from_index
+        if next_index > last_index or not has_advanced:
             return
         from_index = next_index
         if limit is not None:

@@ -1,8 +1,12 @@
 """RetryRule: which errors a consumer outlasts. Worker pools and consume() loops share it.
 
-A request that timed out with an unknown outcome is resumed in its own session. A new lease would
-leave the messages of the old one leased to nobody, and they would lose an attempt. After any other
-transient error nothing was executed, or the outcome is lost, so the caller sends a new request.
+A request that has timed out may have been executed. It is *resumed*: sent again in the same
+session, so that it is executed at most once. With a new request instead, the messages of the first
+lease would be held by nobody, and lose an attempt. After any other transient error, nothing was
+executed or the outcome is lost, so the caller sends a new request.
+
+In a NoAnswerError, `known` says that the request was certainly not executed. `problem` is the cause
+of a timeout, such as "no leader", and is empty for other errors.
 """
 
 from collections.abc import Callable
@@ -37,7 +41,7 @@ def is_transient(error: NoAnswerError | RefusedError) -> bool:
     return (
         isinstance(error, NoAnswerError)
         or error.code in _TRANSIENT_CODES
-        or error.limit in _TRANSIENT_LIMITS
+        or error.limit in _TRANSIENT_LIMITS  # the name of the limit that the request has hit
     )
 
 
@@ -57,9 +61,12 @@ class RetryRule:
         self._reported = ("", 0.0)  # the last reported line, and its time by `clock`
 
     def resumes(self, command: bytes, error: NoAnswerError, shard: Nodes) -> bool:
-        """Return whether to keep asking this shard for the outcome of a command, and if so report
-        the outage. Returns False if the command's queue has another shard by now, because the old
-        one may never answer again."""
+        """Return whether to keep asking this shard for the outcome of a command. If so, also report
+        the outage.
+
+        Returns False if a queue or key of the command now belongs to another shard, because the old
+        shard may never answer again.
+        """
         if error.known or not error.problem:  # certainly not executed, or not a timeout
             return False
         for subject in subjects_of(command[OPERATION_AT:]):
@@ -69,11 +76,13 @@ class RetryRule:
         return True
 
     def pause_after(self, error: NoAnswerError | RefusedError, last_pause_s: float) -> float:
-        """Report a transient error, and return how long to wait before the next request."""
+        """Report a transient error, and return how long to wait before the next request. The pause
+        doubles with each refusal. After a NoAnswerError it is 0."""
         if isinstance(error, RefusedError):
             self.report(f"{error}; retrying")
             return min(max(2 * last_pause_s, PAUSE_S_MIN), PAUSE_S_MAX)
-        if is_shut_out(error.__cause__):  # the next request raises that error
+        # If the token was refused or the cluster replaced, the next request raises that error.
+        if is_shut_out(error.__cause__):
             return 0.0
         if error.problem:
             self.report(f"cluster unavailable ({error.problem}); retrying")

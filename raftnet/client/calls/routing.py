@@ -1,18 +1,25 @@
 """Router: sends one call to the shard that owns its names, and follows moves.
 
-Its methods are operations (steps.py) whose requests name their shard. After MOVED, it reads the map
-of the shard that refused, and then of each owner that a map names, until a shard names itself. Only
-then is the command sent again, as a new one. A command without an answer is never sent to another
-shard, because the first may have executed it.
+Its methods are generators that yield requests and are sent their results (steps.py). Each request
+names its shard, as a Nodes object.
+
+A shard answers MOVED if it does not own a name. The router then reads that shard's map, and the map
+of each owner that a map names, until a shard names itself. Only then is the command sent again, as
+a new one. A command without an answer is never sent to another shard, because the first may have
+executed it.
 
 - A *slot* is a hash bucket of queue and key names, and belongs to one shard. A set of slots is an
   integer with one bit for each slot.
-- A *subject* is what decides a request's shard: the name of a queue or key, or a slot.
+- A *subject* is what decides a request's shard: the name of a queue or key, or a slot. Three
+  special subjects stand for the shard that has the tokens and the receipts from before sharding
+  (FIRST_SHARD), for all shards (EVERY_SLOT), and for none (NO_SHARD).
 - A *view* is what one shard knows about the store, including its map of the slots' owners.
 - The *home* is the cluster of the client's first address.
-- A *slot session* is a session that belongs to a slot and moves with it. Streams use these.
 - A shard is *suspect* if its last call got no answer.
-- The *place* of a receipt is its index among the receipts of a command.
+- A *receipt* is a leased message's (id, delivery number), and the delivery number contains the
+  queue's slot. A receipt's *place* is its index in the command. A command whose receipts are on
+  several shards is split into one *part* for each shard.
+- To *resume* a request is to send it again in its old session, to learn its outcome.
 """
 
 import contextlib
@@ -148,8 +155,8 @@ class Router:
     ) -> Steps[View]:
         """Read and return a shard's view. If `learns`, merge its map into the client's map.
 
-        With a subject in `about`, this raises MOVED if the shard does not answer, and another shard
-        turns out to own that subject.
+        `about` is the subject whose owner the caller looks for. If the shard does not answer, and
+        another shard turns out to own that subject, this raises RefusedError with MOVED.
         """
         question = Question(
             Kind.READ,
@@ -168,6 +175,7 @@ class Router:
         None if the cluster is not a shard."""
         if self.routes.map is None:
             try:
+                # With NO_SHARD, the read ends with MOVED as soon as any server has sent a map.
                 yield from self.view(self.routes.home, about=NO_SHARD)
             except RefusedError as error:
                 if not self.routes.should_follow(error):
@@ -176,16 +184,17 @@ class Router:
     def owner(self, slot: int) -> Steps[Nodes]:
         """Return the slot's owner according to the client's map.
 
-        A suspect owner may have been removed or restored. So the map is first read from another
-        shard, unless the call that got no answer has just done that.
+        A suspect owner may have been removed, or restored at other addresses. In that case, first
+        update the map from another shard.
         """
         routes = self.routes
-        if routes.is_needed:
+        if routes.is_needed:  # the store may be sharded
             yield from self.find_map()
         nodes = routes.owner_of(slot)
         if not nodes.is_suspect or routes.map is None:
             return nodes
         nodes.is_suspect = False
+        # The call that got no answer may have asked another shard for the map a moment ago.
         if clock() < nodes.asked_at + ASK_EVERY_S_MAX:
             return nodes
         others = [
@@ -197,7 +206,7 @@ class Router:
         for other in others[:_OTHER_SHARDS_MAX]:
             if other is not nodes:
                 with contextlib.suppress(RaftnetError):
-                    time_left_s = self._deadline - clock()
+                    time_left_s = self._deadline - clock()  # most of it is kept for the call itself
                     yield from self.view(other, limit_s=min(OTHER_SHARD_S, time_left_s / 4))
                     break
         return routes.owner_of(slot)
@@ -216,7 +225,7 @@ class Router:
             except RefusedError as error:
                 if not _is_rerouted(error):
                     raise
-                continue
+                continue  # the shard is unreachable, and the client's map now names another owner
             if routes.owner_of(slot) is not nodes:  # the view has named another owner
                 continue
             if view.owns(slot):
@@ -241,10 +250,11 @@ class Router:
         return nodes
 
     def follow_session(self, slot: int, nodes: Nodes, exchange: Exchange) -> Steps[Nodes]:
-        """Return the shard to which a slot session must send its unanswered frames again.
+        """Return the new owner of a slot, after the shard `nodes` has answered MOVED.
 
-        If the search fails after the request may have been executed, the error says that the
-        outcome is unknown.
+        This is for sessions that move with their slot, as those of streams do. `exchange` has the
+        session's unanswered request, which the caller sends again to the new owner. If the search
+        fails, and that request may have been executed, the error says that its outcome is unknown.
         """
         try:
             return (yield from self.follow([slot], nodes))
@@ -268,11 +278,11 @@ class Router:
 
         If the command was already sent to the client's home, `refusal` is the home's MOVED, and
         `was_resumed` says whether it was sent as a resumed request. A resumed request goes only to
-        the shard that has its session, and does not follow MOVED.
+        the shard that has its session. If that shard answers MOVED, this raises RefusedError.
         """
         state = self.caller.client_state
         nodes = self.routes.home
-        if refusal is None and state.resumed:
+        if refusal is None and state.resumed:  # this call resumes an earlier request
             nodes = yield from self._shard_with_session(state.resumed[-1].session_id)
             try:
                 return (yield self.at(nodes, request))
@@ -295,13 +305,14 @@ class Router:
         already answered MOVED, `refusal` is that error."""
         nodes = refuser or self.routes.home
         subjects = subjects_of(request.command[OPERATION_AT:])
+        # Receipts of several slots may be on several shards. `receipts_at` is 0 if there are none.
         if len(subjects) > 1 and receipts_at(request.command[OPERATION_AT:]):
             if refusal:
                 return (yield from self._send_receipts(request, refuser=nodes))
             return (yield from self._send_receipts(request, refuser=None))
         try:
             return (yield from self._send(request, subjects, nodes, refusal))
-        except _Stopped:
+        except _Stopped:  # the caller has stopped waiting: return the result of a cancelled wait
             return request.read(Status.CANCELLED, b"")
 
     def _shard_with_session(self, session_id: bytes) -> Steps[Nodes]:
@@ -368,13 +379,12 @@ class Router:
             except (RefusedError, NoAnswerError) as error:
                 if self.routes.should_follow(error):
                     continue
-                # The error is true of the whole call if no part has succeeded, and the failed part
-                # either had all receipts or was certainly not executed.
+                # Raise the part's own error only if it also describes the whole call.
                 is_first_part = len(pending) == len(receipts)
                 has_all_receipts = len(places) == len(pending)
-                if is_first_part and (has_all_receipts or getattr(error, "known", True)):
+                if is_first_part and (has_all_receipts or _was_not_executed(error)):
                     raise
-                self.caller.newest = None  # a call of several requests cannot be resumed
+                self.caller.newest = None  # no resume token, because there were several requests
                 raise _partly_settled(error) from error
             refuser = None
             for place, outcome in zip(places, part_outcomes, strict=True):
@@ -384,11 +394,13 @@ class Router:
 
     def split(self, request: Command[Any]) -> list[Part]:
         """Return a part for each shard that has some of the command's receipts, to be sent at the
-        same time. Returns an empty list if one command is enough."""
+        same time. Returns an empty list if the command must be sent whole: it is resumed, has no
+        receipts, or has all of them on one shard."""
         if self.caller.client_state.resumed or not receipts_at(request.command[OPERATION_AT:]):
             return []
         receipts = _receipts_of(request)
-        # A receipt without a slot is stale on every shard, so it goes with the first real one.
+        # An invalid receipt has the slot None. Any shard reports it as stale, so it is sent with
+        # the first valid receipt.
         slots = [slot_of_delivery(delivery) for _, delivery in receipts]
         first_slot = next((slot for slot in slots if slot is not None), FIRST_SHARD)
         places_by_owner: dict[Nodes, list[int]] = {}
@@ -408,16 +420,17 @@ class Router:
     def join(self, request: Command[Any], parts: list[Part], results: list[Any]) -> Any:
         """Return the result of a split command. `results` has the outcomes or the error of each
         part. Raises an error if any part has failed."""
-        self.caller.newest = None  # a call of several requests cannot be resumed
+        self.caller.newest = None  # no resume token, because there were several requests
         errors = [result for result in results if isinstance(result, BaseException)]
         for error in errors:
             if not isinstance(error, RefusedError | NoAnswerError):
                 raise error
         have_all_failed = len(errors) == len(parts)
-        if have_all_failed and all(getattr(error, "known", True) for error in errors):
-            raise errors[0]  # certainly no part was executed
+        if have_all_failed and all(_was_not_executed(error) for error in errors):
+            raise errors[0]
         if errors:
             raise _partly_settled(errors[0]) from errors[0]
+        # Put the outcomes back into the order of the receipts, and decode them as one reply.
         placed_outcomes: list[tuple[int, int]] = []
         for part, part_outcomes in zip(parts, results, strict=True):
             placed_outcomes += zip(part.places, part_outcomes, strict=True)
@@ -429,9 +442,9 @@ class Router:
     ) -> Steps[tuple[Nodes, list[int]]]:
         """Return the owner of the first pending receipt, and the places of the receipts to send it.
 
-        `pending` maps places to slots. A receipt without a slot is stale on every shard, so any
-        shard may get it. After MOVED from `refuser`, the client's map is not trusted, and the owner
-        must confirm its slots.
+        `pending` maps places to slots. An invalid receipt has the slot None, and goes to any shard.
+        `refuser` is a shard that has just answered MOVED. If there is one, the client's map is out
+        of date, so the owner is asked which slots it has.
         """
         slots = {slot for slot in pending.values() if slot is not None}
         first_slot = next((slot for slot in pending.values() if slot is not None), FIRST_SHARD)
@@ -451,9 +464,10 @@ class Router:
         """Execute a READ at its shard, or a listing at every shard that may have rows for it.
         `refusal` is the MOVED of the client's home, if the READ was already sent there."""
         subjects = subjects_of(question.body[READ_AT:])
-        if subjects != [EVERY_SLOT]:
+        if subjects != [EVERY_SLOT]:  # one shard can answer
             return self._send(question, subjects, self.routes.home, refusal)
-        # The listing's subject, or the prefix of the client's token, may limit it to one slot.
+        # One slot is enough if the caller wants only the rows of one name (`about`). The same holds
+        # if the client's token (`grant`) is limited to a prefix whose names are all in one slot.
         about = question.about or subject_of_prefix(self.routes.home.grant.prefix)
         if about == EVERY_SLOT:
             return self._listing(question, ALL_SLOTS)
@@ -463,7 +477,7 @@ class Router:
         """Return one page of a listing of the set `slots`, merged from the pages of their owners.
 
         Each shard says which slots its page covers, so that every slot is listed exactly once, even
-        if it moves meanwhile.
+        if it moves meanwhile. A page is (whether more rows follow, rows).
         """
 
         def read(caller: CallerState, body: bytes) -> Any:
@@ -475,6 +489,7 @@ class Router:
             body=requests.encode_read(requests.READ_PARTIAL, command), read=read
         )
         while True:
+            # Each page with the set of slots whose rows to use, or with None to use all its rows.
             pages: list[tuple[Page, int | None]] = []
             read_indexes = []
             unlisted = slots
@@ -492,7 +507,7 @@ class Router:
                 newly_listed = owned & unlisted
                 listed_before = owned & slots & ~unlisted
                 if newly_listed:
-                    if listed_before:
+                    if listed_before:  # a slot has moved here, and an earlier page has its rows
                         pages.append((page, newly_listed))
                     else:
                         pages.append((page, None))
@@ -501,7 +516,7 @@ class Router:
                     yield from self.locate(slot, nodes)
                 unlisted &= ~owned
             self.caller.read_index = read_indexes[0]
-            limit = int.from_bytes(question.body[-_LIMIT_BYTES:])
+            limit = int.from_bytes(question.body[-_LIMIT_BYTES:])  # the command's row limit
             has_more, rows = merge(pages, limit)
             if rows or not has_more:
                 return has_more, rows
@@ -520,7 +535,8 @@ class Router:
                 first_limit_s = max(LISTING_S, self.timeout_s / _LISTING_PART)
                 return (yield self.at(nodes, question, first_limit_s))
             except NoAnswerError as error:
-                if error.problem != NO_ANSWER or clock() >= self._deadline:
+                is_only_slow = error.problem == NO_ANSWER  # no other cause, like "no leader"
+                if not is_only_slow or clock() >= self._deadline:
                     raise
             return (yield self.at(nodes, question))
         except NoAnswerError as error:
@@ -534,8 +550,11 @@ class Router:
 
 
 def _receipts_of(request: Command[Any]) -> list[tuple[int, int]]:
-    """Return the receipts of a command, as (message id, delivery). A receipt that no shard accepts
-    gets the delivery 0, which is stale on every shard."""
+    """Return the receipts of a command, as (message id, delivery).
+
+    Every shard would answer MOVED to a receipt of the slot NO_SHARD. Its delivery is replaced with
+    0, so that it is reported as stale instead.
+    """
     command = request.command[OPERATION_AT:]
     receipts = []
     for message_id, delivery in queuecommands.take_receipts(command, receipts_at(command)):
@@ -561,6 +580,12 @@ def _with_receipts(
     )
 
 
+def _was_not_executed(error: BaseException) -> bool:
+    """Return whether a failed request was certainly not executed. A NoAnswerError says so in its
+    attribute `known`. A RefusedError lacks that attribute, and counts as not executed."""
+    return getattr(error, "known", True)
+
+
 def _partly_settled(error: BaseException) -> NoAnswerError:
     """Return the error for a split command of which some parts may have been executed."""
     return NoAnswerError(
@@ -572,8 +597,11 @@ def _partly_settled(error: BaseException) -> NoAnswerError:
 
 
 def _is_rerouted(error: RefusedError) -> bool:
-    """Return whether the error is a MOVED that the client made itself. Its connection does that
-    when the shard is unreachable, and the map that it has just updated names another owner."""
+    """Return whether the error is a MOVED that the client has made itself.
+
+    While a shard is unreachable, the client reads the map from other shards. If that map names
+    another owner, the client ends the request with such an error.
+    """
     return error.code == ErrorCode.MOVED and REROUTED.text in str(error)
 
 
@@ -596,7 +624,8 @@ def merge(pages: list[tuple[Page, int | None]], limit: int) -> Page:
     if incomplete_ends:
         last_row, page_length = min(incomplete_ends)
         rows = [row for row in rows if row <= last_row]
-        # A row that is alone on its page may only be a marker for where to continue.
+        # A row that is alone on its page may not be a real item, but only the name at which the
+        # shard stopped searching. Leave it for the next page, if there are other rows to return.
         if page_length == 1 and len(rows) > 1 and rows[-1] is last_row:
             rows.pop()
     has_more = bool(incomplete_ends) or len(rows) > limit
@@ -604,7 +633,8 @@ def merge(pages: list[tuple[Page, int | None]], limit: int) -> Page:
 
 
 def _shortened(subject: Subject) -> Subject:
-    """Return the root of a name if the root is in the same slot, or else the subject itself."""
+    """Return a name's root, such as `mail` for `mail/jobs/7`, to show in an error. Return the
+    subject itself if it is not a name, or if its root is in another slot."""
     if not isinstance(subject, bytes):
         return subject
     root = root_of(subject)
@@ -626,9 +656,9 @@ def _two_shards_error(view: View, first: Subject, other: Subject) -> RefusedErro
     other = _shortened(other)
     owner = view.map.owner_of(slot_of(other))
     names = [subject for subject in (first, other) if isinstance(subject, bytes)]
-    if isinstance(other, bytes):
+    if isinstance(other, bytes):  # advise moving `other` to the shard of `first`
         target = view.number
-    else:  # `other` has no name by which to move it
+    else:  # `other` has no name by which to move it, so `first` must move
         target = owner
     if names:
         advice = f"raftnet shards move {name_words(names, f'--to {target}')}"

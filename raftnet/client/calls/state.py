@@ -30,7 +30,8 @@ class ClientState:
     def __init__(self, nodes: Nodes, resumed: Resumed | None = None) -> None:
         self.nodes = nodes
         self.routes = Routes(nodes)
-        # The resumed request's session may be on another shard, if its id has the mark.
+        # A session id that begins with SESSION_MARK names a slot or a shard. To resume a request
+        # in such a session, the client must first find that shard, unless it follows no redirects.
         self.routes.is_needed = (
             resumed is not None
             and nodes.endpoint.redirect
@@ -53,13 +54,14 @@ class ClientState:
     def takes_newest(self) -> bool:
         """Whether to send the newest form of a command, which older nodes refuse.
 
-        This is false for a while after such a refusal. It is also false for a resumed request,
-        which others may resume too, because a refusal would use up its sequence number.
+        This is false for a while after such a refusal. It is also false while a request is to be
+        resumed. A refusal would use up that request's sequence number, and other clients may still
+        want to resume it.
         """
         return not self.resumed and clock() >= self._newest_from
 
     def newest_refused(self) -> None:
-        """Note that some node does not know the newest form of a command."""
+        """Use older forms of commands for NEWEST_AGAIN_S, because a node has refused the newest."""
         self._newest_from = clock() + NEWEST_AGAIN_S
 
     # --- the earlier request
@@ -69,8 +71,9 @@ class ClientState:
     ) -> tuple[Resumed, ClientSession] | None:
         """Return the earlier request and its session, or None if another call took it.
 
-        `marked` is the part of the command that must be the same as in the earlier request. Raises
-        MalformedError if it belongs to a different request.
+        `marked` is the calling command, without the values that vary between calls. If it differs
+        from that of the earlier request, raise MalformedError and keep that request for another
+        call.
         """
         try:
             resumed = self.resumed.pop()
@@ -99,7 +102,9 @@ class CallerState:
         self.client_state = client_state
         self.read_index: int | None = None  # the newest read saw the log up to this entry
         self.known_members: list[str] = []  # addresses, as last reported by the leader
-        # Whether a message was settled by its receipt, which its consume() loop does not notice.
+        # Whether the program has settled a message by its receipt instead of its message object.
+        # The object does not show that, so a consume() loop checks this flag.
         self.used_receipt = False
-        # The newest request that can be resumed, as the fields of a Token.
+        # The fields of the last request's resume token: session id, sequence number, marked command
+        # and time of sending. None if the last call cannot be resumed.
         self.newest: tuple[bytes, int, bytes, float] | None = None

@@ -4,7 +4,10 @@ An *operation* is a Command, a Question, or a generator of several of them (Step
 yields one request at a time, is sent its result or thrown its error, and returns its own result. A
 request's `read` function decodes the reply, and raises MalformedError if the reply does not fit.
 
-Some commands have a newer *form*, which has more fields, and which older nodes refuse.
+- Some commands have a newer *form*, whose result has more fields. Older nodes refuse that form.
+- A cluster's *state version* is the protocol level that all of its nodes support.
+- A *partial* READ is a listing on one shard. Its reply begins with the set of slots (hash buckets
+  of names) that the shard has listed, as one bit for each slot.
 """
 
 from collections.abc import Awaitable, Callable, Generator, Iterable
@@ -40,7 +43,9 @@ class Command(NamedTuple, Generic[Result]):
     # Decodes the reply's (status, payload). For an ENQUEUE, the payload is the first message's id.
     read: Callable[[int, bytes], Result]
     wait_s: float = 0.0  # how long it may wait at the node, added to the time limit
-    marked: bytes | None = None  # the part that is the same on resumption; None: all of it
+    # A later call can resume this one, to learn its outcome. `marked` is the version of the command
+    # by which the two calls are matched. It has no values that vary, such as the time left to wait.
+    marked: bytes | None = None  # None: match by `command` itself
     nodes: Nodes | None = None  # the shard to send it to; None: routing.py decides
     resumes: Resumes | None = None  # only for commands that are harmless if executed twice
 
@@ -48,9 +53,8 @@ class Command(NamedTuple, Generic[Result]):
 class Question(NamedTuple, Generic[Result]):
     """A request that changes nothing, for the leader or for the node at `address`.
 
-    A WATCH is special: `read` takes the event with the key's next value (core/exchange.py,
-    NextChange). Its `wait_s` replaces the time limit, and its result is None if no such event
-    arrives in that time.
+    A WATCH waits for a key's next value, and `read` gets the event with that value. Its `wait_s`
+    replaces the time limit. If no such event arrives in that time, the result is None.
     """
 
     kind: int
@@ -61,7 +65,7 @@ class Question(NamedTuple, Generic[Result]):
     of_leader: bool = False  # a STATUS that only the leader's answer satisfies
     wait_s: float = 0.0  # added to the time limit
     nodes: Nodes | None = None  # as for a Command
-    about: Subject = b""  # a read without a name needs only the shard of this subject
+    about: Subject = b""  # a name or slot that selects the shard, if the read itself has none
     while_value: bytes | None = None  # a WATCH continues while its key has this value
 
 
@@ -85,8 +89,11 @@ ItemSteps = Generator[Request | Items, Any, None]
 def read(
     command: bytes, result: Callable[[int, bytes], Result], local: str | None = None
 ) -> Question[Result]:
-    """Return the Question for a read command: linearizable, or from the node at the address
-    `local`. `result` decodes the status and payload."""
+    """Return the Question for a read command. `result` decodes the status and payload.
+
+    The read is linearizable, unless `local` is the address of a node that should answer it. If that
+    address is an OwnPart, the node lists only the names on its own shard.
+    """
     if local is not None and type(checked_address(local, "local")) is OwnPart:
         # Ask for a partial READ, and decode its reply without the set of slots at its start.
         plain = read(command, result, str(local))
@@ -131,19 +138,24 @@ def shortened(command: Command[Result], began: float) -> Command[Result]:
     command that waits at the node keeps its limit."""
     if command.wait_s > 0:
         return command
+    # `wait_s` is added to the time limit, so a negative value shortens it.
     return command._replace(wait_s=min(began - clock(), 0.0))
 
 
 def read_id(_: int, payload: bytes) -> int:
-    """Decode the result of an ENQUEUE of one message."""
+    """Return the message id from the result of an ENQUEUE of one message."""
     return commands.decode_enqueue_result(payload)
 
 
 def result_of(command: Command[Result], reply: Reply) -> Result:
     """Return a command's result from a reply to that command alone. Raises RefusedError, or
-    MalformedError if the reply belongs to another command."""
+    MalformedError if the reply belongs to another command.
+
+    A successful ENQUEUE may have a short reply, with only `first_message_id`. Other replies have
+    `results`, a list of (status, payload).
+    """
     if command.read is read_id and reply.first_message_id is not None:
-        return reply.first_message_id  # type: ignore[return-value]  # read_id's result
+        return reply.first_message_id  # type: ignore[return-value]  # a fast path for read_id
     operation = command.command[OPERATION_AT]
     if reply.first_message_id is not None:
         if operation != Code.ENQUEUE:
@@ -151,7 +163,7 @@ def result_of(command: Command[Result], reply: Reply) -> Result:
         return command.read(Status.OK, commands.encode_enqueue_result(reply.first_message_id))
     assert reply.results is not None  # the session handles refusals
     status, payload = reply.results[0]
-    if status:
+    if status:  # anything but OK
         check_status(status, payload, operation)
     return command.read(status, payload)
 
@@ -183,7 +195,7 @@ def in_newest_form(
     form, send `command` itself instead.
 
     `ask(form)` returns the request for one form. `newest` is derived from `command` unless it is
-    given.
+    given. After a refusal, the client skips the newest forms for a while (`takes_newest`).
     """
     if newest is None:
         newest = queuecommands.newest_form(command)
@@ -198,7 +210,8 @@ def in_newest_form(
 
 
 def needing_version_4(operation: Operation[Any], subject: str) -> Steps[Any]:
-    """Run an operation that needs state version 4; see `needing_version`."""
+    """Run an operation that needs state version 4, and return its result. If an older cluster
+    refuses it, the error begins with `subject`, such as "sharding requires"."""
     return needing_version(4, operation, subject)
 
 
