@@ -4,11 +4,14 @@ They share one session, so they are executed in order and once, also after a lea
 loop's next lease follows them in that session, in the same request as the last of them. Commands of
 a request are independent, so a stale receipt does not affect the lease. If the session fails, the
 acknowledgements are repeated in a new one, which is harmless. After MOVED, they and the lease are
-routed like single calls.
+routed like single calls. (MOVED says that the queue is now on another shard.)
 
 An acknowledgement is *confirmed* when its reply has arrived. While any is unconfirmed, the next
 call of the loop's thread or task waits for it, unless that call is for another shard. So does
-closing the client. blocking/acks.py and aio/acks.py add the I/O.
+closing the client. To that end, each thread or task has a list `unsettled` of functions that run
+before its next call, and the pipeline *registers* its method `_settle` there.
+
+blocking/acks.py and aio/acks.py add the I/O.
 """
 
 import abc
@@ -43,7 +46,7 @@ class Confirm(NamedTuple):
     after them and must not wait for messages."""
 
     lease: Command[Any] | None = None
-    resumes: Resumes | None = None  # as for a Command
+    resumes: Resumes | None = None  # decides whether to keep waiting after a timeout
 
 
 class AckPipeline(abc.ABC):
@@ -68,8 +71,7 @@ class AckPipeline(abc.ABC):
         self._moved: list[LeasedMessage] = []  # their ACK was refused with MOVED
         # Deliveries that may be settled already, so that STALE does not mean a lost lease.
         self._maybe_settled: set[int] = set()
-        # Each thread or task has a list `unsettled` of functions that must run before its next
-        # call. That list also identifies it. `_owner` is the list of the one that runs the loop.
+        # The thread or task that runs the loop. It is identified by its list `unsettled`.
         self._owner: list[Any] = []
         self._registered: list[Any] | None = None  # the `unsettled` list that contains `_settle`
 
@@ -82,14 +84,18 @@ class AckPipeline(abc.ABC):
         return bool(self._unsent)
 
     def own(self) -> None:
-        """Make the calling thread or task the one that runs the loop."""
-        self._owner = self._client._caller.unsettled
+        """Record that the calling thread or task now runs the loop."""
+        self._owner = self._client._caller.unsettled  # this list identifies the thread or task
 
     def is_usable(self) -> bool:
-        """Return whether the caller runs the loop, and has nothing else that must be sent first.
-        The messages of a stream must be enqueued before their source is acknowledged."""
+        """Return whether the calling thread or task may send through this pipeline.
+
+        It must be the one that runs the loop, not in a forked child, and have no other requests
+        pending. For example, messages that a job has written to a stream must be enqueued before
+        the job is acknowledged.
+        """
         unsettled = self._client._caller.unsettled
-        if unsettled is not self._owner:
+        if unsettled is not self._owner:  # another thread or task runs the loop
             return False
         count = len(unsettled)
         if unsettled is self._registered:  # one entry is this pipeline's own `_settle`
@@ -97,13 +103,17 @@ class AckPipeline(abc.ABC):
         return count == 0 and self._process == this_process()
 
     def is_apart_from(self, command: bytes) -> bool:
-        """Return whether a command, without its length, concerns only other shards. It cannot see
-        the effect of the acknowledgements, and need not wait for them."""
+        """Return whether a command concerns only shards other than that of the loop's queue.
+
+        Such a command cannot see the effect of the acknowledgements, so it need not wait for them.
+        `command` is given without its length prefix.
+        """
         routes = self._client._routes
-        if routes.map is None:
+        if routes.map is None:  # the cluster is not known to be sharded
             return False
+        # Each name in the command hashes to a slot, which one shard owns. The slot numbers above
+        # the constant FIRST_SHARD are special: they mean "all shards" or "no shard".
         slots = list(map(slot_of, subjects_of(command)))
-        # The numbers above FIRST_SHARD stand for subjects that have no single owner.
         return bool(slots) and all(
             slot <= FIRST_SHARD and routes.owner_of(slot) is not self._shard() for slot in slots
         )
@@ -122,7 +132,8 @@ class AckPipeline(abc.ABC):
 
     @abc.abstractmethod
     def confirm(self, lease: Command[Any] | None = None, resumes: Resumes | None = None) -> Any:
-        """Wait for all acknowledgements, and return the result of `lease` (see Confirm)."""
+        """Wait for all acknowledgements. If `lease` is given, send it after them, and return its
+        result. `resumes` decides whether to keep waiting after a timeout."""
 
     @abc.abstractmethod
     def finish(self, limit_s: float = math.inf) -> Any:
@@ -147,14 +158,15 @@ class AckPipeline(abc.ABC):
     ) -> None:
         """Submit the new acknowledgements to the session, and then the lease, whose reply is put in
         `replies`. Also make the next call of the loop's thread or task wait for them."""
-        if self._registered is not self._owner:
+        if self._registered is not self._owner:  # not registered with this thread or task yet
             self._unregister()
             self._registered = self._owner
             self._owner.append(self._settle)
             self._client._pipelines.add(self)
         messages = self._unsent[:]  # a copy, because another thread may add to the list
         if messages:
-            # Count first: a call between the two statements after this could be interrupted.
+            # Ctrl-C can interrupt any call. So `len` is called here, and not between submitting the
+            # messages and removing them from `_unsent`.
             count = len(messages)
             self._sent[session.submit(_encode_ack(messages))] = messages
             del self._unsent[:count]
@@ -171,10 +183,10 @@ class AckPipeline(abc.ABC):
         # Each lease gets its result as a reply of its own. The other results are those of ACKs.
         for sequence in self._leases.keys() & results.keys():
             replies = self._leases.pop(sequence)
-            replies.append(Reply(sequence, 1, None, [results.pop(sequence)]))
+            replies.append(Reply(sequence, 1, None, [results.pop(sequence)]))  # of one command
         for sequence, result in results.items():
             messages = self._sent[sequence]
-            if result == _ONE_DONE and len(messages) == 1:
+            if result == _ONE_DONE and len(messages) == 1:  # a fast path for the usual result
                 self._note_confirmed(messages[0], is_stale=False)
             else:
                 status, payload = result
@@ -225,7 +237,7 @@ class AckPipeline(abc.ABC):
         """Give up the acknowledgements that have failed with this error, and report them. Their
         messages are no longer held, so the leases expire."""
         messages, self._unsent = self._unsent, []
-        if not self:
+        if not self:  # no unconfirmed acknowledgement is left
             self._unregister()
         for message in messages:
             self._held.drop(message)
@@ -248,8 +260,8 @@ class AckPipeline(abc.ABC):
             )
 
     def _unregister(self) -> None:
-        """Undo the registration of `_submit`, so that later calls no longer wait for this
-        pipeline."""
+        """Remove this pipeline from the thread's or task's list `unsettled`, and from the client.
+        Later calls, and closing the client, then no longer wait for it."""
         registered, self._registered = self._registered, None
         if registered is not None:
             registered.remove(self._settle)
@@ -265,12 +277,15 @@ def is_moved(reply: Reply) -> bool:
 
 
 def fail_next_call(error: RaftnetError) -> None:
-    """Raise NoAnswerError if waiting for the acknowledgements has used up the next call's time.
-    After any other error, that call is sent and gets its own result."""
-    if isinstance(error, NoAnswerError) and error.problem:
+    """Handle an error that a call has met while it waited for the acknowledgements.
+
+    After a timeout the call has no time left, so raise NoAnswerError for it. After any other error,
+    do nothing: the call is sent, and gets its own result.
+    """
+    if isinstance(error, NoAnswerError) and error.problem:  # only a timeout has a `problem`
         raise NoAnswerError(
             f"the request timed out and was not executed; last error: {error.problem}",
-            known=True,
+            known=True,  # the call was certainly not executed
             problem=error.problem,
         ) from error
 

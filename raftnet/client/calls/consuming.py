@@ -12,6 +12,9 @@ that a consumer that has lost the cluster starts no jobs that other consumers ma
 
 The loop outlasts transient errors (retrying.py). A timeout ends it only if no node has accepted or
 answered any of its requests.
+
+The loop's methods are generators. They yield requests for the client to send, and Items for the
+program. `Items([None])` asks the client to pause briefly. The *program* is the user's code.
 """
 
 import functools
@@ -48,8 +51,11 @@ LoopSteps = Generator[Request | Confirm | Items, Any, Result]
 
 class ConsumeLoop:
     """One consume() loop. It ends when `stopped()` is true, or when no message arrives for
-    `wait_s`. `say` receives a line about each long delay and each lost lease. `ending` returns the
-    operation that settles a processed message; only the default is pipelined."""
+    `wait_s`. `say` receives a line about each long delay and each lost lease.
+
+    `ending` returns the operation that settles a processed message. The default is a plain
+    acknowledgement, which can go through the AckPipeline `_acks` without waiting for its reply.
+    """
 
     def __init__(
         self,
@@ -119,6 +125,7 @@ class ConsumeLoop:
                 return
             for message in messages:
                 # Before the next job starts, earlier acknowledgements must at least be sent.
+                # `acks` is true while any of them is unconfirmed.
                 if acks and not self._stopped():
                     is_posted = self._may_skip_confirming() and acks.post()
                     if not is_posted:
@@ -136,15 +143,15 @@ class ConsumeLoop:
         return self.held.leave()
 
     def _turn(self, message: LeasedMessage) -> LoopSteps[None]:
-        """Yield one message to the program. Afterwards acknowledge it, if that is the loop's
-        task."""
+        """Yield one message to the program. Afterwards acknowledge it, unless the program has
+        settled it, or has to."""
         message._yielded = True
-        if not self._auto_ack:
+        if not self._auto_ack:  # the program settles it, perhaps by its receipt alone
             message._handed_over = True
             self._caller.client_state.handed_over[message.id, message.delivery] = message
         else:
             self._current = message
-            message._ack_in_loop = self._ack_after_block
+            message._ack_in_loop = self._ack_after_block  # called at the end of its `with` block
             self._quick_until = clock() + QUICK_S
             self._caller.used_receipt = False
         yield Items([message])
@@ -156,22 +163,30 @@ class ConsumeLoop:
             self._acks.add(message, self._is_maybe_settled(message))
             return
         yield from self._retrying(lambda: self._ending(message))
-        # Without an answer the message may be settled anyway, so it must not be given back.
+        # If the loop was stopped before the reply came, the message may be settled all the same.
+        # So stop holding it in any case, or `leave` would give it back.
         self.held.drop(message)
         if message.lost and not self._is_maybe_settled(message):
             self.held.report_lost(message)
 
     def _is_maybe_settled(self, message: LeasedMessage) -> bool:
-        """Return whether the program itself may have made the receipt stale."""
+        """Return whether the program may have settled the message itself, by a receipt or through
+        the message object. A stale receipt then does not mean that the lease was lost."""
         return self._caller.used_receipt or bool(message._settled_by)
 
     def _end_turn(self) -> None:
+        """End the current message's turn. If its `with` block ends later, the block sends an
+        ordinary acknowledgement instead of using this loop's pipeline."""
         if self._current is not None:
             self._current._ack_in_loop = None
             self._current = None
 
     def _may_skip_confirming(self) -> bool:
-        """Return whether the program may continue before the acknowledgements are confirmed."""
+        """Return whether the program may continue before the acknowledgements are confirmed.
+
+        It may if the current job was quick, and the leases of its batch are so recent that they
+        cannot have expired.
+        """
         now = clock()
         return now < self._quick_until and now < self._fresh_until and self._acks.is_usable()
 
@@ -197,6 +212,7 @@ class ConsumeLoop:
             return False
         # Set the mark before the check, because another thread may be entering the block right now.
         message._auto_acked = True
+        # `_settled_by` names the method that the program has called, such as "nack", or is empty.
         if message._in_block or message._settled_by not in ("", "ack"):
             message._auto_acked = False
         return message._auto_acked
@@ -226,19 +242,22 @@ class ConsumeLoop:
     def _lease(self, count: int) -> LoopSteps[list[LeasedMessage]]:
         """Lease up to `count` messages, add them to `held`, and return them. Returns an empty list
         if none arrives within `wait_s`, or the loop is stopped."""
+        # While acknowledgements are unconfirmed, a lease request cannot wait for messages. If the
+        # queue was just drained, it would probably get nothing. So confirm them first.
         if self._is_drained and self._wait_s != 0 and not self._acks.has_unsent:
-            yield from self._confirm()  # a lease that does not wait would probably be wasted
+            yield from self._confirm()
         deadline = None
         if self._wait_s is not None:
             deadline = clock() + self._wait_s
         while True:
             now = clock()
             if deadline is None:
-                left_s = dequeues.WAIT_PIECE_S
+                left_s = dequeues.WAIT_PIECE_S  # the longest wait of one request
             else:
                 left_s = max(deadline - now, 0.0)
-            # A wait adds to the time limit, so the first request does not wait. Nor does one that
-            # follows acknowledgements, whose replies would have to wait too.
+            # The loop's first request does not wait, because a wait adds to its time limit. A
+            # request that carries acknowledgements does not wait, because that would delay their
+            # replies.
             wait_s = 0.0
             if self._was_answered and not (self._acks and self._acks.is_usable()):
                 wait_s = min(left_s, dequeues.WAIT_PIECE_S)
@@ -257,7 +276,7 @@ class ConsumeLoop:
             if messages or self._stopped() or not left_s:
                 for message in messages:
                     self.held.add(message)
-                self._fresh_until = now + self.extend_every_s
+                self._fresh_until = now + self.extend_every_s  # the leases are safe until then
                 self._is_drained = len(messages) < count
                 return messages
 
@@ -270,8 +289,8 @@ class ConsumeLoop:
         return lease
 
     def _resumes(self, error: NoAnswerError, shard: Nodes) -> bool:
-        """Return whether to keep asking this shard for the outcome of a request that has timed out.
-        The DESCRIBE is not sent; it only tells the retry rule which queue is concerned."""
+        """Return whether to keep asking this shard for the outcome of a timed-out request."""
+        # The retry rule takes a command, and only looks at its queue. This DESCRIBE is never sent.
         return not self._stopped() and self._retries.resumes(
             encode_describe(self._queue), error, shard
         )
@@ -285,7 +304,7 @@ class ConsumeLoop:
             try:
                 if isinstance(operation, Generator):
                     result = yield from operation
-                else:
+                else:  # a single request; `resumes` lets it continue after a timeout
                     result = yield operation._replace(resumes=self._resumes)
             except (NoAnswerError, RefusedError) as error:
                 if not is_transient(error):
@@ -293,7 +312,7 @@ class ConsumeLoop:
                 if self._stopped():
                     return None
                 if not self._was_answered and isinstance(error, NoAnswerError):
-                    raise
+                    raise  # no node has ever answered this loop
                 pause_s = self._retries.pause_after(error, pause_s)
             else:
                 self._was_answered = True

@@ -3,7 +3,8 @@
 No I/O. The loop, the thread or task that extends leases, and the threads that settle messages use
 it at once, without a lock: each change is one operation on a dict or one assignment.
 
-A *round* is one call of `extensions`, with the replies to its commands.
+A *round* is one call of `extensions`, with the replies to its commands. The *program* is the user's
+code. A receipt is *stale* if its lease has ended.
 """
 
 import weakref
@@ -51,7 +52,7 @@ class HeldLeases:
         """Hold a message that was just leased."""
         key = message.id, message.delivery
         self._held[key] = self._of_loop[key] = message
-        message._on_settled = self.drop
+        message._on_settled = self.drop  # called when the message is settled
 
     def drop(self, message: LeasedMessage) -> None:
         """Stop extending a message's lease."""
@@ -62,23 +63,30 @@ class HeldLeases:
 
     def leave(self) -> Steps[None] | None:
         """End the loop. Return the operation that gives its messages back, or None if there are
-        none. Messages that the program has to settle, or that are being acknowledged, stay held."""
+        none.
+
+        Three kinds of message stay held: those whose `with` block is open, those that were handed
+        over to the program with auto_ack=False, and those whose acknowledgement is in flight.
+        """
         to_give_back = [
             message
             for message in self.messages()
             if not (message._in_block or message._handed_over or message.settled)
         ]
         for message in to_give_back:
-            message._auto_acked = False
+            message._auto_acked = False  # the loop will not acknowledge it after all
             self.drop(message)
-        self._of_loop.clear()
+        self._of_loop.clear()  # from now on, only the program keeps a held message alive
         if not to_give_back:
             return None
         return _give_back(to_give_back)
 
     def extensions(self) -> list[Command[None]]:
-        """Return the commands that extend all leases. Call it several times within a lease."""
-        if not self.has_failed:  # a retry comes too soon to show that an ack was given up
+        """Begin a round, and return the commands that extend all leases. Call this several times
+        within the duration of a lease."""
+        # After a failure, the next round follows quickly. An ack that was in flight in the last
+        # round may then still get its answer, so it does not count as abandoned.
+        if not self.has_failed:
             self._drop_abandoned()
         self.has_failed = False
         messages = self.messages()
@@ -89,8 +97,11 @@ class HeldLeases:
         ]
 
     def extension_failed(self, error: RaftnetError) -> None:
-        """Stop extending the leases if the token or the cluster is gone. After other errors the
-        next round tries again. The loop's own next request raises the error."""
+        """Record that an extension has failed. Normally the next round tries again.
+
+        If the client's token is refused, or its cluster was replaced, no later request can succeed.
+        Then stop extending the leases. The loop's next request meets the same error, and raises it.
+        """
         self.has_failed = True
         if not is_shut_out(error):
             return
@@ -101,8 +112,12 @@ class HeldLeases:
                 self.drop(message)
 
     def _drop_abandoned(self) -> None:
-        """Stop extending the messages that the program has been settling since the previous round.
-        Their ack or nack has got no answer, and nobody will send another."""
+        """Stop extending the leases of messages whose ack or nack has got no answer.
+
+        A message counts as such if the program was already settling it in the previous round.
+        Nobody will send the request again, so the lease would otherwise be extended forever.
+        """
+        # `_settled_by` is set when the program calls a method such as `ack`.
         settling = [message for message in self.messages() if message._settled_by]
         for message in settling:
             if message.receipt in self._settling:
@@ -119,7 +134,8 @@ class HeldLeases:
             outcomes = zip(receipts, extend.read(status, payload), strict=True)
             stale = {receipt for receipt, outcome in outcomes if outcome == Outcome.STALE}
             self._stale |= stale
-            # The first stale answer proves nothing: an acknowledgement may be in flight.
+            # A receipt is also stale just after its acknowledgement, whose reply may be in flight.
+            # So one stale answer does not prove that the lease was lost.
             self._note_lost(stale & stale_before)
 
         return Command(extend.command, read)
@@ -131,7 +147,8 @@ class HeldLeases:
             for message in self.messages()
             if message.receipt in receipts and not message.settled
         ]
-        # Mark the newest first, so that a loop that skips a lost message cannot start the next one.
+        # The loop runs meanwhile, and takes the oldest first. Mark the newest first, or the loop
+        # could skip one lost message, and start the next before that is marked.
         for message in reversed(lost):
             message.note_end(lost=True)
         for message in lost:
@@ -152,8 +169,11 @@ def lost_text(message: LeasedMessage, lease_s: float) -> str:
 
 
 def _give_back(messages: list[LeasedMessage]) -> Steps[None]:
-    """Return the messages to their queue. Only a message that the program has seen uses up an
-    attempt, because it may have caused the loop's end."""
+    """Return the messages to their queue.
+
+    A message that the program has seen may have caused the loop's end. It gets a nack, which uses
+    up an attempt. The others are released, which does not.
+    """
     seen = [message for message in messages if message._yielded]
     if seen:
         yield leases.nack(seen, delay_s=0.0, reason="")

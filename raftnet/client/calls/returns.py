@@ -1,9 +1,12 @@
 """Messages that a cancelled dequeue or lease took: which call may adopt them, and how they are
 returned to their queue.
 
+An asyncio call may be cancelled after its command was sent, so that nobody receives the messages.
+A new call may then *adopt* that command, and use its result. Otherwise the messages are returned.
+
 A leased message keeps its position, and uses no attempt. A dequeued one is enqueued as a new
-message with the highest priority, so that it is delivered next again. It loses its group, and is no
-job any more.
+message with the highest priority, so that it is delivered next again. It loses its group, and no
+result is stored for it.
 """
 
 from collections.abc import Callable
@@ -40,9 +43,12 @@ def queue_of(command: bytes) -> str:
 
 
 def can_adopt(request: Command, taken: Command) -> bool:
-    """Return whether `request` may use the result of the cancelled command `taken`. It may if the
-    two are equal, or if both dequeue from the same queue, and `taken` asks for no more messages
-    than `request`."""
+    """Return whether `request` may use the result of the cancelled command `taken`.
+
+    It may if both ask for the same thing. It also may if both dequeue from the same queue, and
+    `taken` asks for no more messages than `request`.
+    """
+    # `marked` is the command without the values that vary between calls, such as the wait.
     if request.marked is None:
         return False
     if request.marked == taken.marked:
@@ -58,7 +64,7 @@ def can_adopt(request: Command, taken: Command) -> bool:
 def give_back(taken: Command, payload: bytes) -> Steps[None]:
     """Return the messages that a dequeue or lease took to their queue, in order. `payload` is the
     result of the command `taken`."""
-    if taken.command[OPERATION_AT] != Operation.DEQUEUE:
+    if taken.command[OPERATION_AT] != Operation.DEQUEUE:  # a lease
         leased = read_leased(Status.OK, payload)
         receipts = [message.receipt for message in leased]
         yield from leases.release(receipts, delay_s=0.0, reason=_REASON)
@@ -67,7 +73,7 @@ def give_back(taken: Command, payload: bytes) -> Steps[None]:
     messages = commands.decode_messages(payload)
     put_back: Callable[[bytes, list[str | bytes]], Command] = _put_first
     is_topic = yield from _is_topic(queue)
-    if is_topic:
+    if is_topic:  # a plain enqueue would publish the messages to the subscribers
         first_id, _ = messages[0]
         put_back = partial(_move_in, first_id)
 
@@ -119,7 +125,8 @@ def _move_in(first_id: int, topic: bytes, messages: list[str | bytes]) -> Comman
     An enqueue would publish them again, so one transaction puts them into a temporary queue and
     redrives them from there. `first_id` makes that queue's name unique.
     """
-    # The name begins with the topic's, to be within a token's prefix. It is cut to fit the suffix.
+    # The name begins with the topic's name, because the client's token may be limited to a prefix.
+    # A name has at most 255 bytes, so a long one is cut to leave room for the suffix.
     temporary = b"%b/returned-%d" % (topic[:200], first_id)
     return Command(
         commands.encode_execute(
