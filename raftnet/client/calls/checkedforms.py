@@ -1,17 +1,22 @@
 """Forms of commands whose stored reply shows whether it fits a repeat.
 
-A node returns a session's stored reply whatever the repeated command is, and an Idempotency-Key has
-no checksum of its request. So a command with a key is sent in a form with a fuller result:
+If an HTTP request repeats an Idempotency-Key, the node returns the reply that it has stored for
+that key. The node does not check that the command is the same. So the client sends such a command
+in a *checked form*, whose result says enough to notice a different command:
 
     ENQUEUE         as ENQUEUE_WITH, whose result lists every id instead of only the first
     CONFIGURE       in a transaction that also describes the queue
     a transaction   with its enqueues as ENQUEUE_WITH, and if it changes keys, with a final DESCRIBE
 
-Rules: `plain_reply` converts the reply back, so the command's own reader decodes it. Replies in the
-plain form are accepted unchecked, because raftnet 0.3.0 stores those. A key's version looks like
-the result of a plain ENQUEUE, so the final DESCRIBE marks a reply as not being of that kind.
+The *plain* form is the original command. `plain_reply` converts a reply back to it, so that the
+command's own reader can decode the reply. Stored replies in the plain form are accepted unchecked,
+because raftnet 0.3.0 stores those.
 
-A *piece* is a command without its length, so its first byte is the number of its operation.
+A change of a key returns its version, which has 8 bytes like the id that a plain ENQUEUE returns.
+The final DESCRIBE shows that a reply is in the checked form, where 8 bytes cannot be an id.
+
+A *piece* is a command without its length prefix, so its first byte is the number of its operation.
+LISTS are the operations of transactions.
 """
 
 import struct
@@ -65,7 +70,7 @@ def plain_reply(command: bytes, reply: Reply) -> Reply:
         payload = _plain_transaction(piece, payload)
     elif piece[0] == Operation.ENQUEUE:
         payload = _first_id(piece, payload)
-    elif piece[0] == Operation.CONFIGURE and payload:
+    elif piece[0] == Operation.CONFIGURE and payload:  # a plain CONFIGURE has an empty result
         _check_settings(piece, payload)
         payload = b""
     return Reply(reply.first_sequence, reply.count, results=[(Status.OK, payload)])
@@ -74,7 +79,7 @@ def plain_reply(command: bytes, reply: Reply) -> Reply:
 def _listing_ids(piece: bytes) -> bytes:
     """Return the command for a piece, with ENQUEUE_WITH in the place of ENQUEUE."""
     if piece[0] != Operation.ENQUEUE:
-        return encode_counted(piece)
+        return encode_counted(piece)  # adds the length prefix
     return queuecommands.encode_enqueue_with(*commands.decode_enqueue(piece))
 
 
@@ -85,9 +90,10 @@ def _first_id(enqueue: bytes, payload: bytes) -> bytes:
     Raises MalformedError unless a result of ENQUEUE_WITH lists a new id for each message of
     `enqueue`.
     """
-    if len(payload) == _ID_BYTES and payload != _FOUR_OUTCOMES:  # already in the plain form
+    # A single id is already the plain form. The result of an ACK of four receipts is as long.
+    if len(payload) == _ID_BYTES and payload != _FOUR_OUTCOMES:
         return payload
-    _, offset = take_name(enqueue)
+    _, offset = take_name(enqueue)  # the number of messages follows the queue's name
     (count,), _ = take(_COUNT, enqueue, offset)
     (stored_count, first_id), _ = take(_COUNT_AND_FIRST_ID, payload, 0)
     if stored_count != count:
@@ -105,11 +111,13 @@ def _checked_transaction(transaction: bytes) -> bytes:
     forms = [_listing_ids(piece) for piece in pieces]
     changed_keys = [take_name(piece)[0] for piece in pieces if piece[0] in _CHANGE_KEYS]
     operations = (piece[0] for piece in pieces)
+    # There is no room if the transaction has the most operations allowed, or may fill its reply.
     has_room = len(pieces) < _OPERATIONS_MAX and _FILL_REPLY.isdisjoint(operations)
     if changed_keys and has_room:
-        # A queue with the name of the key has the same shard, and needs the same rights.
+        # Any queue would do. One with a changed key's name is on the transaction's shard, and needs
+        # no further rights.
         forms.append(queuecommands.encode_describe(changed_keys[0]))
-    if transaction[0] == Operation.EXECUTE:
+    if transaction[0] == Operation.EXECUTE:  # a transaction without conditions
         return commands.encode_execute(forms)
     return transactions.encode_transact(conditions, forms)
 
@@ -119,11 +127,11 @@ def _plain_transaction(transaction: bytes, payload: bytes) -> bytes:
     either form. Raises MalformedError if that result belongs to a different transaction."""
     _, pieces = transactions.decode_list(transaction)
     results = commands.decode_execute_result(payload)
-    is_marked = False  # by a final DESCRIBE
+    has_final_describe = False
     if results:
         _, last_result = results[-1]
-        is_marked = _is_description(last_result)
-    if is_marked:
+        has_final_describe = _is_description(last_result)
+    if has_final_describe:
         results.pop()
     if len(results) != len(pieces):
         raise MalformedError(f"the reply has {len(results)} results for {len(pieces)} operations")
@@ -131,7 +139,7 @@ def _plain_transaction(transaction: bytes, payload: bytes) -> bytes:
     for piece, (status, result) in zip(pieces, results, strict=True):
         if piece[0] != Operation.ENQUEUE:
             plain.append((status, result))
-        elif is_marked and len(result) == _ID_BYTES:
+        elif has_final_describe and len(result) == _ID_BYTES:
             raise MalformedError("the reply has a key's version in the place of message ids")
         else:
             plain.append((status, _first_id(piece, result)))
@@ -151,15 +159,17 @@ def _describe(configure: bytes) -> bytes:
     """Return the oldest form of DESCRIBE that shows all settings that this CONFIGURE changes."""
     queue, settings = queuecommands.decode_configure(configure)
     command = queuecommands.encode_describe(queue)
+    # SETTING_SINCE lists the settings that were added after the first form of DESCRIBE.
     if any(setting in queuecommands.SETTING_SINCE for setting in settings):
         return queuecommands.newest_form(command)
     return command
 
 
 def _check_settings(configure: bytes, payload: bytes) -> None:
-    """Raise MalformedError unless the queue had these settings after the stored command."""
+    """Raise MalformedError unless the stored result `payload` shows the settings of this
+    CONFIGURE."""
     _, settings = queuecommands.decode_configure(configure)
-    _, result = commands.decode_execute_result(payload)[-1]
+    _, result = commands.decode_execute_result(payload)[-1]  # that of the final DESCRIBE
     if _is_description(result):
         description = queueresults.decode_describe_result(result)
     else:  # the newer form

@@ -1,6 +1,10 @@
 """Dequeues, which remove messages permanently, in one request or in as many as needed.
 
-leases.py also uses `take` and `pieces`.
+leases.py also uses `take` and `pieces`. A *piece* is one of the requests of a call that wants more
+messages, or a longer wait, than one request allows.
+
+A call with an unknown outcome can be *resumed* by a later call. The two are matched by their
+*marked* command, which has no wait, and has the total number of messages that the call wants.
 """
 
 import functools
@@ -48,7 +52,8 @@ def dequeue(queue: bytes, wait_s: Time) -> Steps[Message | None]:
     messages: _Found = None
     if wait_s == 0:  # a fast path of `take`, without waits and counts
         command = _encode(queue, 1, 0)  # one message, no wait
-        while messages is None:
+        while messages is None:  # None means that the node has cancelled the request
+            # The arguments after the decoder are `wait_s` and `marked`.
             messages = yield Command(command, _read_one, 0.0, command)
     else:
         messages = yield from _dequeue(queue, count=1, wait_s=wait_s, wanted=1)
@@ -83,11 +88,11 @@ def dequeue_pieces(caller: CallerState, queue: bytes, count: int | None, wait_s:
 
 
 def _dequeue(queue: bytes, count: int, wait_s: Time, wanted: int) -> Steps[list[Message]]:
-    """Dequeue up to `count` messages. `wanted` is the total of this and later requests (see
-    Take)."""
+    """Dequeue up to `count` messages. `wanted` is how many messages the call wants in this and all
+    later requests."""
     return take(
         functools.partial(_encode, queue, count),
-        _encode(queue, wanted, 0),
+        _encode(queue, wanted, 0),  # the marked command
         read_messages,
         count,
         wait_s,
@@ -105,10 +110,11 @@ def take(
 ) -> Steps[list]:
     """Dequeue or lease up to `count` messages, and return them; [] if none arrives in `wait_s`.
 
-    `encode(wait_ms)` returns the command, which is sent in its newest form if `caller` is given.
-    `read_taken` decodes its result, and `marked` is as in Command. One request covers as much of
-    the wait as it can, to keep its position among the waiters. If the node ends the wait early, the
-    next request follows after `pause_s`.
+    `encode(wait_ms)` returns the command, and `read_taken` decodes its result. If `caller` is
+    given, a newer form of the command with a fuller result is tried first.
+
+    Each request waits as long as the node allows, because a new one would queue up after the other
+    waiting consumers. If the node ends the wait early, the next request follows after `pause_s`.
     """
 
     def read_some(status: int, payload: bytes) -> _Found:
@@ -138,7 +144,9 @@ def take(
         else:
             messages = yield from in_newest_form(caller, command, ask)
         if messages is None and not request_wait_s:
-            continue  # the lease ended before the reply came: the queue may not be empty
+            # The status was CANCELLED: the leases had ended before the reply arrived. The queue may
+            # not be empty, so ask again.
+            continue
         if messages or wait_s <= 0:
             return messages or []
 
@@ -157,7 +165,8 @@ def pieces(
     """Yield batches of messages until the queue is empty or `count` is reached.
 
     Without `count`, stop after about as many messages as the queue held, because more may keep
-    arriving. Only the first request waits for messages.
+    arriving. Only the first request waits for messages. `take_some(count, wait_s, wanted)` takes
+    one batch; `wanted` is the total for the marked command.
     """
     takes_all = count is None
     may_have_groups = takes_all
@@ -165,7 +174,7 @@ def pieces(
     if count is None:
         queue_size = yield size(queue)
         expected = queue_size.messages
-        left = max(expected, _PIECE)
+        left = max(expected, _PIECE)  # at least one full request
     else:
         left = check_count(count)
     while left:
@@ -180,8 +189,10 @@ def pieces(
         if not messages:  # none were taken, or the caller has emptied the list
             return
 
-        # A short reply usually means that the queue is empty. But replies are smaller while memory
-        # is full, and the next message of a group is ready once the caller has acknowledged.
+        # A reply with fewer messages than asked for means that the queue is empty, unless:
+        # - the reply has reached its size limit;
+        # - more messages are expected, since a node shortens replies while its memory is full;
+        # - a message has a group, whose next message is ready once this one is acknowledged.
         reply_bytes = sum([len(message.data) + _COUNTED_BYTES for message in messages])
         expected -= len(messages)
         is_short = len(messages) < asked and reply_bytes < _FULL_BYTES
@@ -189,7 +200,8 @@ def pieces(
             return
         left -= len(messages)
         wait_s = 0.0
-        if not left and may_have_groups:  # the size has counted only the ready messages
+        if not left and may_have_groups:
+            # `size` has not counted the messages that wait `behind` others in their group.
             description = yield from describe(caller, queue, local=None)
             may_have_groups = False
             if description.groups:

@@ -1,8 +1,11 @@
 """Enqueues. `queue` is always the queue's name as bytes.
 
-A delay may be given as a datetime, a *due time*. The real delay then shrinks whenever the call is
-repeated. So such a command also has a *marked* form (steps.py, Command), with a constant from
-`fixed_delay` as its delay, by which a resumed call recognizes it.
+A call with an unknown outcome can be *resumed* by repeating it, and the client then checks that the
+command is the same. But a delay may be given as a datetime, a *due time*. The repeated call then
+has a shorter delay, and so a different command.
+
+In that case the check uses a second command, `marked`, which is never sent. Its delay is a constant
+stand-in for the due time. `fixed_delay` returns that stand-in, or None for an ordinary delay.
 """
 
 import functools
@@ -44,15 +47,17 @@ def enqueue(
     """Enqueue one message and return its id."""
     data = message_data(message)
     if _is_plain(priority, delay_s, ttl_s) and dedup is None and group is None and not keep_s:
-        return Command(_encoder(queue)(data), read_id)
+        return Command(_encoder(queue)(data), read_id)  # a fast path without options
     dedup_ids = None
     if dedup is not None:
         dedup_ids = [dedup]
-    fixed_s = fixed_delay(delay_s)
+    stand_in_s = fixed_delay(delay_s)
     command = encode_enqueue(queue, [data], priority, delay_s, ttl_s, dedup_ids, group, keep_s)
     marked = None
-    if fixed_s:  # the delay is a due time
-        marked = encode_enqueue(queue, [data], priority, fixed_s, ttl_s, dedup_ids, group, keep_s)
+    if stand_in_s:  # the delay is a due time
+        marked = encode_enqueue(
+            queue, [data], priority, stand_in_s, ttl_s, dedup_ids, group, keep_s
+        )
     return Command(
         command, lambda status, payload: read_enqueued(1, status, payload)[0], marked=marked
     )
@@ -73,11 +78,11 @@ def enqueue_batch(
     if not messages:
         return Enqueued([])
     count = len(messages)
-    fixed_s = fixed_delay(delay_s)
+    stand_in_s = fixed_delay(delay_s)
     command = encode_enqueue(queue, messages, priority, delay_s, ttl_s, dedup, group, keep_s)
     marked = None
-    if fixed_s:  # the delay is a due time
-        marked = encode_enqueue(queue, messages, priority, fixed_s, ttl_s, dedup, group, keep_s)
+    if stand_in_s:  # the delay is a due time
+        marked = encode_enqueue(queue, messages, priority, stand_in_s, ttl_s, dedup, group, keep_s)
     if command[OPERATION_AT] == Operation.ENQUEUE:  # its result has only the first id
         return (yield Command(command, lambda _, payload: Enqueued([], read_ids(payload, count))))
     return (yield Command(command, functools.partial(read_enqueued, count), marked=marked))
@@ -93,7 +98,11 @@ def encode_enqueue(
     group: Tag | None = None,
     keep_s: Time = 0.0,
 ) -> bytes:
-    """Return the oldest command that has these options: ENQUEUE, ENQUEUE_WITH or SEND."""
+    """Return the oldest command that supports these options, so that older nodes accept it.
+
+    ENQUEUE has no options. ENQUEUE_WITH adds priority, delay, time to live and deduplication. SEND
+    adds the group and `keep_s`, the time for which a job's result is kept.
+    """
     data = [message_data(message) for message in messages]
     is_plain = _is_plain(priority, delay_s, ttl_s)
     dedup_ids = check_dedup_ids(dedup, len(data))
@@ -140,14 +149,16 @@ def stream_encoder(
 
     if _is_plain(priority, delay_s, ttl_s) and group is None and not keep_s:
         return enqueue_encoder(queue)
-    if fixed_delay(delay_s):  # with a due time, later messages need a shorter delay
+    has_due_time = fixed_delay(delay_s) is not None
+    if has_due_time:  # each later message needs a shorter delay, so each is encoded in full
         return encode
     # Otherwise only the body differs, so the command of an empty message serves as a template.
     return queuecommands.alike_encoder(encode(b""))
 
 
 def _is_plain(priority: int, delay_s: Delay, ttl_s: Time) -> bool:
-    """Return whether a plain ENQUEUE is enough. Raises MalformedError for an invalid option."""
+    """Return whether these options are all zero, so that a plain ENQUEUE is enough. Raises
+    MalformedError for an invalid option."""
     # A fast path for the defaults. It checks the types, because other false values may be invalid.
     if (
         not (priority or delay_s or ttl_s)
@@ -157,6 +168,6 @@ def _is_plain(priority: int, delay_s: Delay, ttl_s: Time) -> bool:
         return True
     delay_ms = milliseconds(delay_s, "delay_s")
     ttl_ms = milliseconds(ttl_s, "ttl_s")
-    # A due time is never plain, even after it has passed. A resumed call must use the same form of
-    # the command as the first call, whose reply it reads.
+    # A due time that has passed gives a delay of 0, but still does not count as plain. Otherwise a
+    # resumed call would send ENQUEUE, and get the stored reply of the first call's ENQUEUE_WITH.
     return not (check_priority(priority) or delay_ms or ttl_ms or fixed_delay(delay_s))

@@ -1,8 +1,11 @@
 """Leases: taking, extending and settling them. The last two return an outcome for each receipt.
 
-An *Ending* (values/endings.py) says how a lease is settled: a verb such as "nack", with its delay
-and reason. The *program* is the user's code, as opposed to a consume() loop or a pool. A command's
-*marked* form is the part that stays the same when the call is resumed (steps.py, Command).
+- `receipts` is one receipt or a list. Each is a text, a pair (id, delivery) or a message object.
+- An *Ending* says how a lease is settled: a verb such as "nack", with its delay and reason.
+- The *program* is the user's code, as opposed to a consume() loop or a pool.
+- A call with an unknown outcome can be *resumed* by repeating it, even in another process. The two
+  calls are matched by their *marked* command. That is the command without the values that would
+  differ, such as the time left to wait.
 """
 
 import functools
@@ -78,8 +81,12 @@ def lease_once(
     consumer: str | None,
     wrap: Callable[[Command], Any] = lambda command: command,
 ) -> Steps[list[LeasedMessage]]:
-    """Lease with a single wait of at most WAIT_PIECE_S, for a loop that retries by itself. Returns
-    [] if the wait ends without a message, for any reason. `wrap` makes the step for a command."""
+    """Lease up to `count` messages with a single wait, for a loop that retries by itself.
+
+    `wait_s` must not exceed the longest wait of one request. Returns [] if the wait ends without a
+    message, for any reason. The command is passed through `wrap` before it is yielded, so that a
+    consume() loop can send it together with its acknowledgements.
+    """
     name = consumer_name(consumer)
     lease_ms = milliseconds(lease_s, "lease_s")
     command = queuecommands.encode_lease(queue, lease_ms, count, round(wait_s * 1000), name)
@@ -106,12 +113,13 @@ def lease_pieces(
 def _batch_taker(
     caller: CallerState, queue: bytes, lease_s: Time, consumer: str | None
 ) -> dequeues.Take:
-    """Return a function that leases one batch of messages with these options (see
-    dequeues.Take)."""
+    """Return a function `take(count, wait_s, wanted)` that leases up to `count` messages. `wanted`
+    is how many messages the call wants in this and all later requests."""
     lease_s = to_seconds(lease_s, "lease_s")
     lease_ms = milliseconds(lease_s, "lease_s")
     name = consumer_name(consumer)
-    # The default name must not be marked, because a process that resumes the request has another.
+    # The default name is host:pid, which differs in a process that resumes the request. So the
+    # marked command has the name only if the caller has chosen it.
     marked_name = b""
     if consumer is not None:
         marked_name = name
@@ -129,7 +137,8 @@ def _batch_taker(
 def reader(
     caller: CallerState, queue: bytes, lease_s: float
 ) -> Callable[[int, bytes], list[LeasedMessage]]:
-    """Return a decoder whose messages know their client, their queue and their lease's length."""
+    """Return a function that decodes the result of a lease. It stores the client, the queue and the
+    lease's duration in each message, which needs them for methods such as `ack` and `extend`."""
     return functools.partial(
         read_leased,
         client=caller.client_state.client(),
@@ -139,15 +148,19 @@ def reader(
 
 
 def consumer_name(name: str | None) -> bytes:
-    """Return the label of a lease. The default names this process."""
+    """Return the consumer's name to record with a lease. The default is this process's host:pid."""
     if name is None:
         return default_consumer().encode()
     return short_text(name, "consumer")
 
 
 def messages_of(caller: CallerState, receipts: Receipts) -> Receipts:
-    """Return the receipts, each replaced by its message if a loop with auto_ack=False has yielded
-    that message. If a plain receipt remains, note that in `caller.used_receipt`."""
+    """Return the receipts, with message objects in the place of texts and pairs where possible.
+
+    That is possible for the messages that a consume() loop with auto_ack=False has yielded. Any
+    other text or pair may settle a message without its object noticing. `caller.used_receipt` is
+    then set, so that the message's loop does not report a lost lease.
+    """
     receipts = as_messages(receipts, caller.client_state.handed_over)
     caller.used_receipt |= has_plain_receipt(receipts)
     return receipts
@@ -156,7 +169,8 @@ def messages_of(caller: CallerState, receipts: Receipts) -> Receipts:
 def ack_of_program(
     caller: CallerState, receipts: Receipts, result: object = None
 ) -> Command[list[Outcome]]:
-    """Acknowledge messages at the program's request, and notify their consume() loops."""
+    """Acknowledge messages at the program's request, with the job's `result` if there is one. Mark
+    the message objects, so that their consume() loops know that the program is settling them."""
     receipts = messages_of(caller, receipts)
     if result is None:
         command = ack(receipts)
@@ -169,7 +183,8 @@ def ack_of_program(
 def settle_of_program(
     caller: CallerState, receipts: Receipts, ending: Ending, delay_s: Delay | None = None
 ) -> Operation[list[Outcome]]:
-    """Settle messages at the program's request, and notify their consume() loops."""
+    """Settle messages at the program's request. Mark the message objects, so that their consume()
+    loops know about that. `delay_s` is the delay as the program passed it, possibly a datetime."""
     receipts = messages_of(caller, receipts)
     operation = settle(caller, receipts, ending, delay_s)
     note_settling(receipts, ending.verb)
@@ -210,16 +225,18 @@ def nack(receipts: Receipts, delay_s: Delay | None, reason: str) -> Command[list
         delay_ms = milliseconds(delay_s, "delay_s")
     command = queuecommands.encode_nack(parse_receipts(receipts), delay_ms, reason_text(reason))
     marked = None
-    fixed_s = fixed_delay(delay_s)
-    if fixed_s:  # the delay is a datetime, so the command differs when the call is repeated
-        marked = nack(receipts, fixed_s, reason).command
+    # A datetime gives a shorter delay in a resumed call, so the marked command uses a constant.
+    stand_in_s = fixed_delay(delay_s)  # None unless the delay is a datetime
+    if stand_in_s:
+        marked = nack(receipts, stand_in_s, reason).command
     return _command(command, receipts, ending)._replace(marked=marked)
 
 
 def release(receipts: Receipts, delay_s: Delay = 0.0, reason: str = "") -> Steps[list[Outcome]]:
     """Give the messages back without counting an attempt. An older cluster gets a nack with
     `reason` instead."""
-    # Not in_newest_form: after a refusal it would also avoid forms that the cluster does know.
+    # `in_newest_form` has a similar fallback. But after one refusal it avoids the newer forms of
+    # all commands for a while, including those that the cluster does support.
     return _with_fallback(
         release_command(receipts, delay_s, reason), nack(receipts, delay_s, reason)
     )
@@ -234,16 +251,18 @@ def release_command(
         parse_receipts(receipts), milliseconds(delay_s, "delay_s")
     )
     marked = None
-    fixed_s = fixed_delay(delay_s)
-    if fixed_s:  # the delay is a datetime, so the command differs when the call is repeated
-        marked = release_command(receipts, fixed_s).command
+    # A datetime gives a shorter delay in a resumed call, so the marked command uses a constant.
+    stand_in_s = fixed_delay(delay_s)  # None unless the delay is a datetime
+    if stand_in_s:
+        marked = release_command(receipts, stand_in_s).command
     ending = checked_ending("release", delay_s, reason)
     return _command(command, receipts, ending)._replace(marked=marked)
 
 
 def refund(receipts: Receipts) -> Command[list[Outcome]]:
-    """Release messages that no job has seen, so that they do not count against their queue's rate
-    either. An older cluster refuses it."""
+    """Release messages that no job has seen. They count neither as an attempt nor towards their
+    queue's rate limit. An older cluster refuses this command."""
+    # The special delay REFUND means: no delay, and give the messages' share of the rate back.
     return _command(
         queuecommands.encode_release(parse_receipts(receipts), queuecommands.REFUND),
         receipts,
@@ -298,7 +317,8 @@ def extend(receipts: Receipts, lease_s: Time) -> Command[list[Outcome]]:
 
 
 def _command(command: bytes, receipts: Receipts, ending: Ending | None) -> Command[list[Outcome]]:
-    """Return the request for a command about these receipts. `ending` is None for an extension."""
+    """Return the request for a command that settles or extends these receipts. Its reply records
+    `ending` on the message objects among them; `ending` is None for an extension."""
     check_request_bytes(len(command))
     return Command(command, functools.partial(_read_outcomes, receipts, ending))
 
@@ -306,7 +326,8 @@ def _command(command: bytes, receipts: Receipts, ending: Ending | None) -> Comma
 def _read_outcomes(
     receipts: Receipts, ending: Ending | None, _: int, payload: bytes
 ) -> list[Outcome]:
-    """Return the outcome for each receipt, and record it on those receipts that are messages."""
+    """Return the outcome for each receipt, and record it on the receipts that are message objects.
+    Raises MalformedError if the reply has the wrong number of outcomes, or an unknown one."""
     codes = queueresults.decode_outcomes_result(payload)
     if isinstance(receipts, list):
         count = len(receipts)

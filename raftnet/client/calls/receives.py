@@ -4,6 +4,8 @@ With the option BATCH, a lease may take several messages of one group. With LATE
 with its *past* (its original queue and its history), and its receipt is a *late receipt*, which can
 still settle the message after the lease has ended. A cluster below state version 5 gets an ordinary
 lease instead, and has no late receipts.
+
+The command RECEIVE takes such a lease, and SETTLE settles late receipts.
 """
 
 from typing import Any, NamedTuple
@@ -48,8 +50,8 @@ def receive(
     consumer: str | None,
     options: int,
 ) -> Steps[list[Received]]:
-    """Lease up to `count` messages. `options` has the bits LATE and BATCH, which an older cluster
-    lacks."""
+    """Lease up to `count` messages with a RECEIVE. `options` may have the bits LATE and BATCH. If
+    the cluster is too old for RECEIVE, take an ordinary lease without the options."""
     lease_s = to_seconds(lease_s, "lease_s")
     lease_ms = milliseconds(lease_s, "lease_s")
     name = leases.consumer_name(consumer)
@@ -68,7 +70,8 @@ def receive(
         ]
 
     check_count(count)
-    # The default name must not be marked, because a process that resumes the request has another.
+    # Another process may resume this request, and is then matched with it by the command `marked`.
+    # So `marked` has no wait, and leaves out the default consumer name, which is host:pid.
     marked_name = b""
     if consumer is not None:
         marked_name = name
@@ -83,8 +86,8 @@ def receive(
 
 
 def settle(command: Settle) -> Steps[list[Outcome]]:
-    """Send a SETTLE, and return the outcome for each receipt. On an older cluster, all are
-    STALE."""
+    """Settle late receipts, and return the outcome for each. An older cluster has no late receipts,
+    so there every outcome is STALE."""
     try:
         codes = yield Command(
             receives.encode_settle(command),
