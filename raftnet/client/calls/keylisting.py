@@ -7,7 +7,8 @@ KeyRow = tuple[bytes, int, bytes]  # key, version and value, as Client.kv_list y
 
 
 def list_keys(prefix: str | bytes, local: str | None = None) -> Steps[list[KeyRow]]:
-    """Return all keys with the prefix. Each page of the listing is from its own moment."""
+    """Return (key, version, value) for all keys with the prefix. They are read page by page, so the
+    result is not a snapshot. `local` is the address of the node to ask, or None for the leader."""
     rows: list[KeyRow] = []
     after = b""
     while True:

@@ -1,4 +1,8 @@
-"""Operations on keys and values."""
+"""Operations on keys and values.
+
+A read with an address in `local` is answered by that node, and may be stale. With None, it is
+linearizable.
+"""
 
 from raftnet.client.calls.cluster import read_log
 from raftnet.client.calls.steps import Command, Items, ItemSteps, Question, Steps, read
@@ -34,7 +38,8 @@ def get(key: str | bytes, local: str | None) -> Question[KeyItem | None]:
 def put(
     key: str | bytes, value: str | bytes, ttl_s: Time, condition: Condition | dict
 ) -> Command[int]:
-    """Set a key and return its new version."""
+    """Set a key and return its new version. `condition` is a Condition, or a dict such as
+    `{"version": 7}`."""
     name = key_name(key)
     if condition.__class__ is not Condition:
         condition = key_condition(condition, name)
@@ -95,15 +100,15 @@ def page(
 def time_left_ms(
     key: str | bytes, expires_ms: int, index: int, wait_s: float, routes: Routes
 ) -> Steps[int | None]:
-    """Return the milliseconds until a key expires. It was read at `index`, and expires at the
-    replicated time `expires_ms`.
+    """Return the milliseconds until a key expires, or None if it never does or that is unknown.
 
-    Reads do not advance the time of an idle cluster, so this sends a request and takes its
-    timestamp from the log. Returns None if the key never expires, or if the time cannot be read, as
-    with a token that may not do both. `wait_s` is added to each request's time limit.
+    `expires_ms` is the key's expiry by the cluster's clock, and `index` is from the read that
+    returned it. That clock advances only with new log entries. So this first adds a harmless entry,
+    a GET that is sent as a command, and then reads the newest timestamp from the log. A token that
+    is read-only or limited to a prefix cannot do that. `wait_s` is added to each time limit.
     """
     name = key_name(key)
-    grant = routes.home.grant
+    grant = routes.home.grant  # the rights of the client's token
     # A read's index has the shard's number minus one in its high bits, and a log index below them.
     nodes = routes.nodes_of((index >> INDEX_BITS) + 1)
     log_index = index & INDEX_MASK
@@ -119,7 +124,7 @@ def time_left_ms(
             wait_s=wait_s,
             nodes=nodes,
         )
-    except RefusedError as error:  # after a local read, the grant may not have been known
+    except RefusedError as error:  # after a local read, the rights may not have been known yet
         if error.code not in (ErrorCode.FORBIDDEN, ErrorCode.MOVED):
             raise
         return None

@@ -1,10 +1,12 @@
 """Requests for locks and leaderships. A lock is a key with a time to live and a value that is
 unique to its owner.
 
-Rules: the owner renews the key, and relies on it for one time to live from sending the newest
-renewal, by its own clock. The cluster's time may stand still, so the key may live longer, never
-shorter. The fencing number is the key's version at acquisition, and increases with every owner.
-Renewals change the version, so conditions on the owner compare the value.
+The owner renews the key. It relies on the lock for one time to live after it has sent the newest
+renewal, by its own clock. The cluster's time may stand still, so the key may live longer than that,
+but never shorter.
+
+The *fencing number* is the key's version at acquisition, and increases with every owner. Renewals
+change the version too. So a renewal or release checks the key's value (`_ours`), not its version.
 """
 
 import contextlib
@@ -43,8 +45,11 @@ class LockClaim:
 
     @property
     def is_sure(self) -> bool:
-        """Whether the lock cannot have expired. Only the wall clock may show that this machine was
-        suspended. If that clock was merely set forward, the next renewal makes this true again."""
+        """Whether the lock cannot have expired.
+
+        `clock` may stand still while this machine is suspended, so the wall clock is checked too.
+        If the wall clock was merely set forward, this is false until the next renewal.
+        """
         return clock() < self.sure_until and wall_clock() < self._sure_until_wall
 
     def take(self) -> Steps[bool]:
@@ -55,14 +60,14 @@ class LockClaim:
         if the cluster always answers too slowly for `ttl_s`.
         """
         is_ours = False
-        for share in _SHARES_LEFT:
+        for fraction_needed in _SHARES_LEFT:  # of the time to live; one for each attempt
             if is_ours:
                 is_ours = yield from self._try_to_renew()
             if not is_ours:
                 is_ours = yield from self._create()
             if not is_ours:
                 return False
-            if self.is_sure and self.sure_until - clock() > share * self._ttl_s:
+            if self.is_sure and self.sure_until - clock() > fraction_needed * self._ttl_s:
                 return True
         with contextlib.suppress(StateRefusedError):  # the lock may have expired already
             yield self.release()
@@ -81,9 +86,10 @@ class LockClaim:
         except StateRefusedError as error:
             if error.status != Status.CONFLICT:
                 raise
-            if error.value != self._ours.value:
+            if error.value != self._ours.value:  # the existing key names another owner
                 return False
-            # An earlier request took the lock, and its answer was lost: the time left is unknown.
+            # An earlier request of this owner took the lock, and its answer was lost. The time left
+            # is unknown, so the lock must be renewed before it is relied on.
             self.number = error.version or 0
             self.sure_until = 0.0
         else:
@@ -116,5 +122,5 @@ class LockClaim:
         return put._replace(read=read)
 
     def release(self) -> Command[int | None]:
-        """Release the lock."""
+        """Release the lock: delete its key, provided that it still has this owner's value."""
         return keys.delete(self.key, self._ours)

@@ -1,7 +1,13 @@
 """Operations on single messages: listing, searching, cancelling and promoting them.
 
-A *position* (wire/listings.py) is a point in the order of a listing, and a *cursor* is its text for
-users. A message is *behind* while it waits for its turn in a group.
+- A *position* is a point in the order of a listing, and a *cursor* is its text for users. A page's
+  `following` is the position at which the next page begins. The position START means the beginning
+  in a query, and the end of the listing in a page.
+- A set of states is an integer with one bit for each State.
+- A message is *behind* while it waits for its turn in a group.
+- A delayed message is *scheduled* if it was never delivered, *retrying* after a failure, and
+  *waiting* if it was released with a delay.
+- `local` is the address of the node to read from, or None for the leader.
 """
 
 import re
@@ -97,7 +103,11 @@ def listing(
     group: str | bytes | None = None,
 ) -> Steps[tuple[int, MessagePage]]:
     """Return the replicated time in ms and up to `limit` messages, read with at most `requests_max`
-    requests. Queue.inspect explains the other arguments."""
+    requests.
+
+    `state`, `id`, `group` and the search text `find` select the messages. `after` is a cursor or a
+    message id. `preview` cuts each body to that many bytes, and each history to its newest event.
+    """
     if state is not None and (not isinstance(state, str) or state not in STATES):
         raise MalformedError(f"state must be one of {', '.join(STATES)}, not {shown(state)}")
     if id is not None and after is not None:
@@ -133,8 +143,8 @@ def listing(
             retrying=page.counts.retrying - page.waiting,
         )
 
-        # Stop if one page has all messages that the counts promise. That avoids searching all
-        # delayed messages for more retries than there are.
+        # The counts say how many messages the selected states have. If the first page has them all,
+        # stop. Otherwise a listing of the retrying messages would scan all delayed ones in vain.
         total = sum(count for name, count in result.by_state.items() if STATES[name] & query.states)
         has_all = lists_whole_states and total == len(result) == len(page.messages)
         if page.following == START or has_all:
@@ -150,7 +160,8 @@ def listing(
 def _first_query(
     queue: bytes, state: str | None, id: int | None, find: str | bytes | None, preview: int | None
 ) -> Query:
-    """Check these arguments of `listing`, and return the query that begins at the start."""
+    """Check these arguments of `listing`, and return the query for its first page. With `preview`,
+    the query asks for only that many bytes of each body, and the newest event of each history."""
     states = STATES[state or "all"]
     message_id = 0  # any message
     if id is not None:
@@ -178,22 +189,23 @@ def _page_of_group(query: Query, group: bytes, local: str | None) -> Steps[Page]
     page = yield from _page(query._replace(limit=_LIMITS.shown_count_max), local)
     matches = [message for message in page.messages if message.group == group]
     following = page.following
-    if len(matches) > query.limit:
+    if len(matches) > query.limit:  # the next page begins after the last match that is returned
         following = matches[query.limit - 1].position
     elif following.state == State.BEHIND and following.group != group:
-        # The messages that are behind are sorted by group, so other groups can be skipped.
+        # The messages that are behind come last, sorted by group. So other groups can be skipped.
         if following.group < group:
-            following = Position(State.BEHIND, group=group)
+            following = Position(State.BEHIND, group=group)  # jump ahead to the wanted group
         else:
-            following = START  # the end of the listing
+            following = START  # the wanted group is past, so the listing ends
     return page._replace(messages=matches[: query.limit], following=following)
 
 
 def read_page(query: Query, local: str | None = None, wait_s: float = 0.0) -> Steps[Page]:
     """Return one page of a listing. `wait_s` is added to the time limit.
 
-    The page distinguishes waiting messages from retrying ones. An older cluster refuses that option
-    as malformed, and is then asked without it.
+    The option TELL_WAITING makes the page distinguish waiting messages from retrying ones. An older
+    cluster refuses that option as malformed. It is then asked again with only the states that it
+    knows (ALL_STATES), and reports waiting messages as retrying.
     """
 
     def question(states: int) -> Question[Page]:
@@ -218,7 +230,8 @@ def read_page(query: Query, local: str | None = None, wait_s: float = 0.0) -> St
 
 
 def _state_name(position: Position) -> str:
-    """Return the name of the position's state as a cursor has it; "ready" for the start."""
+    """Return "ready", "delayed", "leased" or "behind" for a position's state. The position START
+    has no state, and counts as "ready"."""
     for name in _CURSOR_STATES:
         if STATES[name] & position.state:
             return name
@@ -226,7 +239,8 @@ def _state_name(position: Position) -> str:
 
 
 def cursor_of(position: Position) -> str:
-    """Return the text that continues a listing after this position."""
+    """Return the text that continues a listing after this position, such as "ready.0.17". Its two
+    numbers are the position's sort key within its state."""
     cursor = f"{_state_name(position)}.{position.number}.{position.place}"
     if position.group:
         cursor += f".{position.group.hex()}"
@@ -249,8 +263,8 @@ def _position(
             )
         position = page.messages[0].position
         if state is None and position.state != State.READY:
-            # The message may have been ready on the previous page. Continuing from its new position
-            # would then skip all ready messages.
+            # The message may have been ready when the previous page was read, and have changed its
+            # state since. Continuing from its new position would skip the remaining ready messages.
             raise MalformedError(
                 f"after: message {after} is {page.messages[0].state}; select that "
                 "state, or pass the cursor of the previous page"
@@ -285,6 +299,7 @@ def _parse_cursor(after: str | int) -> Position:
 def waiters(queue: bytes, limit: int, local: str | None) -> Steps[list[Waiter]]:
     """Return the waiting dequeues and leases, in the order in which they are served."""
     command = listings.encode_waiters(queue, check_count(limit, "limit"))
+    # The decoder returns the total number of waiters, and then the listed ones.
     return needing_version_4(
         read(command, lambda _, data: listings.decode_waiters_result(data)[1], local),
         "listing waiting consumers needs",
@@ -295,7 +310,7 @@ def waiters(queue: bytes, limit: int, local: str | None) -> Steps[list[Waiter]]:
 
 
 def cancel(caller: CallerState, queue: bytes, ids: Iterable[int] | int) -> Steps[IdOutcomes]:
-    """Remove the messages that are not leased."""
+    """Remove the messages with these ids, unless they are leased. Return each id's outcome."""
     return _change(
         caller,
         partial(messagecommands.encode_cancel_messages, queue),
@@ -327,8 +342,9 @@ def _change(
 ) -> Steps[IdOutcomes]:
     """Send the command `encode(batch)` for each batch of the ids, and return each id's outcome.
 
-    `success` is the outcome of a message that was changed. If the cluster's state version is below
-    `version`, the error begins with `subject`.
+    `success` is the outcome of a message that was changed, such as "cancelled". The command needs
+    the state version `version`. If the cluster is older, the error says so, and begins with the
+    words in `subject`, such as "cancel needs".
     """
     outcomes = IdOutcomes()
     for start in range(0, len(ids), _LIMITS.ids_per_command_max):

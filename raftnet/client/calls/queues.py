@@ -3,6 +3,10 @@
 A read with an address in `local` is answered by that node, and may be stale. With None, it is
 linearizable. To *redrive* is to move dead letters back to a queue. A purge or redrive may need
 several requests, which are called *pieces*.
+
+Some commands have a newer *form* with a fuller result. `in_newest_form` tries that form first, and
+sends the older one if the cluster refuses it. The *replicated time* is the cluster's clock, which
+advances only with new log entries.
 """
 
 import contextlib
@@ -50,9 +54,9 @@ _LOOKED_AT_PER_MOVED = 10
 class Moved(int):
     """How many messages were moved or removed.
 
-    `left` is how many messages the queue still holds. If the operation stopped because it could
-    move nothing more, `in_vain` is how many messages at the head of the queue it examined and left
-    there. It did not examine the messages after those.
+    `left` is how many messages the queue still holds. `in_vain` is 0, unless the operation stopped
+    because it found nothing more to move. It is then how many messages at the head of the queue
+    were examined and left there. If that is less than `left`, the others were not examined.
     """
 
     left: int
@@ -92,7 +96,8 @@ def page(
     if not rows:  # a node may end a page early, so only an empty one is the last
         return [], b""
     last_name, _ = rows[-1]
-    # A single queue without ready messages may only be a marker for where to continue.
+    # A node skips queues that do not belong in the listing. If it has to stop before it finds any
+    # other, it returns the last skipped one with 0 messages, only so that the listing can continue.
     if rows == [(last_name, 0)]:
         description = yield from describe(caller, last_name, local)
         if not _is_listed(description):
@@ -101,7 +106,8 @@ def page(
 
 
 def _read_names(status: int, payload: bytes) -> tuple[bool, Names]:
-    """Return whether more may follow, and the rows, like the other listings."""
+    """Return whether more queues may follow, and the rows. The reply has no such flag, so more may
+    follow unless the page is empty."""
     if status != Status.OK:
         return False, []
     rows = commands.decode_queue_list(payload)
@@ -198,19 +204,23 @@ def _read_with_time(
 ) -> Steps[tuple]:
     """Run a read command whose result includes the replicated time, and return the decoded result.
 
-    A READ only sees the time of the last log entry, so the command is normally sent as a new entry.
-    It is sent as a READ if `local` is given, or if the client's token may only read.
+    A plain READ sees the time of the last log entry, which is old on an idle cluster. So the
+    command is normally sent through the log, like a write. It is sent as a READ if `local` is
+    given, or if the client's token (`nodes.grant`) may only read. `result` decodes the status and
+    payload.
     """
     nodes = caller.client_state.nodes
     if local is None and nodes.grant.role != Role.READ:
         try:
             return (yield from in_newest_form(caller, command, lambda form: Command(form, result)))
-        except NoAnswerError as error:  # executed or not, it changed nothing
+        except NoAnswerError as error:
+            # Executed or not, it changed nothing. So report a known outcome, with no resume token.
             caller.newest = None
             raise NoAnswerError(
                 f"{error}; this request only reads, so it is safe to retry", known=True
             ) from error
-        except RefusedError as error:  # the role is not known before the first connection
+        except RefusedError as error:
+            # Before the first connection, the client could not know that its token may only read.
             if error.code != ErrorCode.FORBIDDEN or nodes.grant.role != Role.READ:
                 raise
     return (yield from in_newest_form(caller, command, lambda form: read(form, result, local)))
@@ -237,17 +247,17 @@ def naming_newer_settings(
             result: Result = yield operation
             return result
         return (yield from operation)
-    except StateRefusedError:
+    except StateRefusedError:  # refused because of the data, not because of a node's version
         raise
     except RefusedError as error:
         newer = []  # the given settings that older nodes do not know
         for name in settings:
             number, _ = setting_value(name, settings[name])
-            if queuecommands.SETTING_SINCE.get(number):
+            if queuecommands.SETTING_SINCE.get(number):  # lists only the settings added later
                 newer.append(name)
+        # An older node reports an unknown setting as a malformed request.
         if error.code != ErrorCode.BAD_REQUEST or not newer:
             raise
-        # a node reports an unknown setting as malformed
         raise RefusedError(
             ErrorCode.UNKNOWN_KIND, f"{', '.join(newer)}: {TOO_OLD_MEANING}"
         ) from error
@@ -259,7 +269,8 @@ def delete(queue: bytes) -> Command[bool]:
 
 
 def read_changed(status: int, payload: bytes) -> bool:
-    """Return whether a command without a result changed anything."""
+    """Return whether a command has changed anything, which its status OK says. Raises
+    MalformedError if the reply has a payload, because these commands return none."""
     if payload:
         raise MalformedError("the reply has an unexpected result")
     return status == Status.OK
@@ -288,7 +299,7 @@ def redrive(
     grouped_queue = b""
     if to:
         target = queue_name(to)
-        grouped_queue = queue
+        grouped_queue = queue  # any message moves, so also count those that wait in a group
     if ids is not None:
         return (yield from _redrive_chosen(caller, queue, target, check_ids(ids)))
     moved = yield from _in_pieces(
@@ -298,11 +309,12 @@ def redrive(
         limit,
         grouped_queue,
     )
+    # `moved` is an integer. Its `in_vain` counts the messages that were examined but not movable.
     if not moved.in_vain or moved.in_vain == moved.left:
         return moved
 
-    # REDRIVE has stopped at a long run of messages that are not dead letters. The newer command
-    # REDRIVE_WITH can skip them.
+    # REDRIVE has stopped at a long run of messages that are not dead letters, without examining the
+    # rest of the queue. The newer command REDRIVE_WITH can skip such a run.
     if limit is None:
         limit = moved + moved.left
     try:
@@ -351,7 +363,7 @@ def _continue_redrive(
         done += moved
         if not after:
             break
-    return Moved(done, left, in_vain=left)
+    return Moved(done, left, in_vain=left)  # all messages that are left count as examined
 
 
 def _in_pieces(
@@ -364,9 +376,9 @@ def _in_pieces(
     """Repeat a purge or redrive until it has handled `limit` messages, or as many as the queue held
     at the start. `encode(count)` returns the command for one piece of at most `piece_max` messages.
 
-    `grouped_queue` names the queue if the command's result does not count the messages that wait
-    for their turn in a group. DESCRIBE then counts them. Only the first request can be resumed,
-    because later ones depend on its result.
+    A REDRIVE reports only the ready messages as left, not those that wait `behind` others in their
+    group. To include those, pass the queue's name as `grouped_queue`. Only the first request can be
+    resumed, because later ones depend on its result.
     """
     done = left = in_vain = 0
     while limit is None or done < limit:
@@ -376,7 +388,8 @@ def _in_pieces(
         moved, left = yield from send_piece(
             caller, encode(count), _read_moved, done, is_continuation=done > 0
         )
-        if not done:  # fix the limit, so that new messages cannot keep the loop running
+        # After the first piece, cap the limit, so that new messages cannot keep the loop running.
+        if not done:
             held_at_start = moved + left
             if grouped_queue and moved and left and moved != limit:
                 # Without an answer the loop ends early, and the result's `left` shows that.
@@ -387,6 +400,7 @@ def _in_pieces(
                 limit = held_at_start
         done += moved
         if not moved:
+            # The node examines only so many messages for one command, and none of them could move.
             in_vain = min(left, count * _LOOKED_AT_PER_MOVED, _LIMITS.purge_count_max)
             break
     return Moved(done, left, in_vain)
@@ -401,8 +415,9 @@ def send_piece(
 ) -> Steps[Result]:
     """Send one request of an operation that needs several, and return its result.
 
-    `is_continuation` is false for the first request, the only one that can be resumed. If a later
-    one gets no answer, the error says that `done` messages were already handled.
+    `is_continuation` is false for the first request. If that one gets no answer, the user can
+    resume it to learn its outcome. A later one cannot be resumed, so its error says instead that
+    `done` messages were already handled. `result` decodes the status and payload.
     """
     try:
         piece_result = yield Command(command, result)
@@ -411,7 +426,7 @@ def send_piece(
             raise
         raise NoAnswerError(f"stopped after {done} messages: {error}", error.known) from error
     if is_continuation:
-        caller.newest = None
+        caller.newest = None  # discard this request's resume token
     return piece_result
 
 

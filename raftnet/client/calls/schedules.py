@@ -106,17 +106,19 @@ def run(queue: bytes, name: str, now_s: int) -> Steps[int | None]:
     if stored is None:
         return None
     command = jobs.encode_send(schedules.send_of(stored, now_s))
-    marked = jobs.encode_send(schedules.send_of(stored, 0))  # a resumed call has another `now_s`
+    # A call that resumes this one has a later `now_s`. So the two are matched by `marked`, the same
+    # command with the time 0.
+    marked = jobs.encode_send(schedules.send_of(stored, 0))
     return (yield Command(command, read_message_id, marked=marked))
 
 
 def listing(queue: str | None, local: str | None) -> Steps[list[Schedule]]:
     """Return all schedules, or those of one queue."""
     rows = yield from read_pages(
-        lambda after, limit: schedules.encode_schedules(b"", after, limit),
+        lambda after, limit: schedules.encode_schedules(b"", after, limit),  # b"": no prefix
         schedules.decode_schedules_result,
-        queue,
-        local,
+        only=queue,
+        local=local,
     )
     return list(map(_listed, rows))
 

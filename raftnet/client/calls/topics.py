@@ -35,10 +35,10 @@ def subscriptions(
     if by_queue:
         first_name = queue
     rows = yield from read_pages(
-        lambda after, limit: topics.encode_subscriptions(b"", by_queue, after, limit),
+        lambda after, limit: topics.encode_subscriptions(b"", by_queue, after, limit),  # no prefix
         topics.decode_subscriptions_result,
-        first_name,
-        local,
+        only=first_name,
+        local=local,
     )
     if by_queue:
         rows = [(row_topic, row_queue) for row_queue, row_topic in rows]
@@ -58,7 +58,8 @@ def read_pages(
     """Read all pages of a listing whose rows begin with two names, and return the rows.
 
     `encode(after, limit)` returns the command for one page, and `decode` returns whether more
-    follow, and the page's rows. With `only`, return just the rows that have this first name.
+    follow, and the page's rows. With `only`, return just the rows that have this first name. The
+    rows are sorted by their two names, so the listing then starts at that name and stops after it.
     """
     wanted = b""
     if only is not None:
@@ -70,7 +71,7 @@ def read_pages(
     after = wanted, b""
     while True:
         question = read(encode(after, limit), lambda _, payload: decode(payload), local)
-        has_more, page = yield question._replace(about=wanted)
+        has_more, page = yield question._replace(about=wanted)  # a name limits it to that shard
         rows += [row for row in page if not wanted or row[0] == wanted]
         if not has_more:
             return rows
