@@ -1,9 +1,14 @@
 """Cancelling jobs that may be running (docs/internals/details.md, Stopping a job).
 
-A leased message cannot be removed, so it gets a *stop request*: the key `QUEUE/stop/ID`, which
-pools read. The client or pool that then finds the message gone cancels its children. It also
-replaces that key with `QUEUE/stopped/ID`, which stops a run that has lost its lease. Every function
-here can safely be repeated.
+A leased message cannot be removed, so it gets a *stop request*: the key `QUEUE/stop/ID`. The worker
+pool that runs the job reads that key, stops the job, and removes the message.
+
+Once the message is gone, a client or pool *concludes* the cancellation. It cancels the job's
+*children*, the jobs that it has started as a workflow. It also replaces the stop request with the
+key `QUEUE/stopped/ID`, in case a worker that has lost its lease is still running the job.
+
+Every function here can safely be repeated. A JobKeys object is a job's queue and id, and its
+attributes are the names of the job's keys.
 """
 
 from collections import defaultdict
@@ -39,13 +44,14 @@ def cancel_running(caller: CallerState, queue: str, ids: Iterable[int] | int) ->
         )
     outcomes, gone = yield from _cancel_or_request(caller, queue, ids)
     yield from _conclude(caller, gone)
-    # A job that `purge --leased` has removed is unknown to its queue, but may still be running.
-    unknown_ids = {job.result: job.id for job in gone if outcomes[job.id] == "unknown"}
-    result_keys = yield from workflows.existing(caller, list(unknown_ids))
+    # A job that `purge --leased` has removed is unknown to its queue, but may still be running. It
+    # is recognized by the failure "purged" in its result key.
+    unknown_id_by_key = {job.result: job.id for job in gone if outcomes[job.id] == "unknown"}
+    result_keys = yield from workflows.existing(caller, list(unknown_id_by_key))
     for key in sorted(result_keys):
         item = yield keys.get(key, local=None)
         if item and JobOutcome.of(item.value) == ("failed", b"purged"):
-            outcomes[unknown_ids[key]] = "stopping"
+            outcomes[unknown_id_by_key[key]] = "stopping"
     return outcomes
 
 
@@ -60,7 +66,8 @@ def _cancel_or_request(
     if leased:
         requests = [{"put": JobKeys(queue, id).stop, "value": "", "ttl": KEPT_S} for id in leased]
         yield from workflows.execute_all(caller, requests)
-        # Cancel again: a pool that has given a message back by now may not read the requests again.
+        # A pool may have given a message back before its stop request was stored, and would then
+        # never see the request. Such a message is no longer leased, so a second cancel removes it.
         second_outcomes = yield from messages.cancel(caller, queue_name(queue), leased)
         gone += _gone(queue, second_outcomes)
     outcomes |= dict.fromkeys(leased, "stopping")
@@ -74,7 +81,7 @@ def _gone(queue: str, outcomes: IdOutcomes) -> list[JobKeys]:
 
 def _conclude(caller: CallerState, gone: list[JobKeys]) -> Steps[None]:
     """Cancel the descendants of removed jobs, and replace those jobs' stop requests with the key
-    `stopped`. A parent is always removed before its children, or it would see them fail."""
+    `stopped`. Each parent is removed before its children, so that it cannot see them fail."""
     parent_lists = [gone]  # removed jobs whose children are not cancelled yet
     seen = set(gone)
     while parent_lists:
@@ -92,15 +99,16 @@ def _conclude(caller: CallerState, gone: list[JobKeys]) -> Steps[None]:
 def _child_ids(
     caller: CallerState, jobs: list[JobKeys], seen: set[JobKeys]
 ) -> Steps[dict[str, list[int]]]:
-    """Return the ids of these jobs' children, by queue. Children that are in `seen` are left out,
-    and the others are added to it."""
+    """Return the ids of the children whose results these jobs have not read yet, by queue. Children
+    that are in `seen` are left out, and the others are added to it."""
     ids_by_queue = defaultdict(list)
+    # A workflow records its children in its key `steps`. Other jobs have no such key.
     existing_keys = yield from workflows.existing(caller, [job.steps for job in jobs])
     for job in jobs:
         if job.steps not in existing_keys:
             continue
-        head_item = yield keys.get(job.steps, local=None)
-        children = yield from stepreader.read_unread_children(job, head_item)
+        steps_item = yield keys.get(job.steps, local=None)
+        children = yield from stepreader.read_unread_children(job, steps_item)
         for child in children:
             if child not in seen:
                 seen.add(child)
@@ -113,11 +121,11 @@ def _child_ids(
 
 def requested(queue: str) -> Steps[set[int]]:
     """Return the ids of the queue's messages that have a stop request."""
-    prefix = queue_name(queue) + reservedkeys.STOP.folder_bytes
+    prefix = queue_name(queue) + reservedkeys.STOP.folder_bytes  # QUEUE/stop/
     rows = yield from list_keys(prefix)
     ids = set()
     for key, _, value in rows:
-        if value:  # a key with a value belongs to the user's program
+        if value:  # a stop request is empty, so this key belongs to the user's program
             continue
         digits = key[len(prefix) :]
         if digits.isdigit() and not digits.startswith(b"0") and int(digits) <= U64_MAX:
@@ -126,15 +134,19 @@ def requested(queue: str) -> Steps[set[int]]:
 
 
 def carry_out(caller: CallerState, queue: str, ids: Sequence[int]) -> Steps[None]:
-    """Complete the stop requests of these messages, except for the messages that are still
-    leased."""
+    """Remove these messages, which have stop requests, and conclude their cancellation. Messages
+    that are still leased stay, and keep their stop requests."""
     outcomes = yield from messages.cancel(caller, queue_name(queue), ids)
     yield from _conclude(caller, _gone(queue, outcomes))
 
 
 def remove_leased(caller: CallerState, leased: list[LeasedMessage]) -> Steps[list[Outcome]]:
-    """Release and cancel the stopped jobs of one queue, and return each release's outcome. If one
-    of the leases is lost, the messages are only released. Call `carry_out` next."""
+    """Remove the messages of stopped jobs of one queue, and return each release's outcome.
+
+    A leased message cannot be cancelled, so one transaction releases and then cancels them. If one
+    of the leases is lost, the transaction fails, and the messages are only released, with a delay.
+    In both cases the caller must call `carry_out` next.
+    """
     operations: list[dict] = [
         {"release": leased, "delay": CANCELLED.delay_s},
         {"cancel": leased[0].queue, "ids": [message.id for message in leased]},

@@ -1,10 +1,11 @@
 """Adding batches to a queue's history of finished jobs, and trimming it (values/history.py).
 
-A *batch* is one key with the records of many jobs. Its *offset* is the size of all earlier batches.
+A *batch* is one key with the records of many jobs. Its *offset* is the size of all earlier batches,
+and its `end` is the offset of the next batch. The keys sort from the newest batch to the oldest.
 
-All pools of a queue append to the same history. Each reads the newest batch, and writes after it on
-the condition that no other pool was faster. So the offsets alone tell which batches are beyond the
-size limit, whichever pool has written them.
+All worker pools of a queue append to the same history. Each reads the newest batch, and writes
+after it on the condition that no other pool was faster. So the offsets alone tell which batches are
+beyond the size limit, whichever pool has written them.
 """
 
 from typing import NamedTuple
@@ -30,9 +31,7 @@ from raftnet.wire.slots import slot_of
 _TRIES_MAX = 30  # the attempts to append, while other pools are faster
 _TRIM_COUNT = 200  # batches in one request
 _SMALL_BYTES = 4096  # two batches are merged if together they have at most this size
-# A merge renews the time to live of the older records. So a batch takes new records only for this
-# share of that time.
-_OPEN_SHARE = 0.01
+_OPEN_SHARE = 0.01  # a batch takes new records only for this fraction of its time to live
 # The leader's status has these words while memory or disk space is short, in every release.
 _SHORT_OF_ROOM = "enqueues and puts"
 
@@ -80,7 +79,8 @@ def append(
     Raises RefusedError with FULL if memory or disk space is short, even before the nodes refuse
     writes.
     """
-    newest = yield from read_newest(queue)  # first, because it finds the queue's shard
+    # This read also makes the client find the queue's shard, which `_check_room` needs.
+    newest = yield from read_newest(queue)
     yield from _check_room(caller, queue)
     tries = 0
     while True:
@@ -99,7 +99,7 @@ def _check_room(caller: CallerState, queue: str) -> Steps[None]:
     """Raise RefusedError if the leader of the queue's shard warns about memory or disk space."""
     nodes = caller.client_state.routes.owner_of(slot_of(queue_name(queue)))
     leader = yield cluster.leader_status()._replace(nodes=nodes)
-    if _SHORT_OF_ROOM in leader.note:
+    if _SHORT_OF_ROOM in leader.note:  # the note has the leader's warnings, as text
         raise RefusedError(
             ErrorCode.FULL, "the nodes are short of memory or disk space: see `raftnet why`"
         )
@@ -130,17 +130,21 @@ def _append_after(
 
 
 def _merged(newest: Batch, values: list[bytes], kept_ms: int) -> bytes | None:
-    """Return the newest batch with the new records, or None if they need keys of their own.
+    """Return the newest batch with the records of `values` added, or None if they need keys of
+    their own. `kept_ms` is the time to live of the new records.
 
-    Without merging, a quiet queue would need a key for each job, and ten times the memory."""
+    Without merging, a quiet queue would need a key for each job, and ten times the memory.
+    """
     if len(values) > 1 or len(newest.value) + len(values[0]) > _SMALL_BYTES:
         return None
     if newest.header is None or newest.header.kept_ms != kept_ms:
         return None
     earlier = decode_records(text_of(newest.value))
     later = decode_records(text_of(values[0]))
-    if not (earlier and later):
+    if not (earlier and later):  # a damaged batch decodes as empty
         return None
+    # A merge renews the time to live of the earlier records too. To limit that, a batch takes new
+    # records only for a short time after its first job has ended.
     if later[-1].ended_ms > newest.header.first_ms + _OPEN_SHARE * kept_ms:
         return None
     return encode_batch(earlier + later, kept_ms)
@@ -151,6 +155,7 @@ def trim(caller: CallerState, queue: str, bytes_max: int) -> Steps[None]:
     newest = yield from read_newest(queue)
     if newest is None or newest.end <= bytes_max:
         return
+    # Keep the last `bytes_max` bytes. The keys after this one are the batches that begin earlier.
     after: str | bytes | None = key_of(queue, newest.end - bytes_max)
     while after is not None:
         page = yield from read_page(queue, after, _TRIM_COUNT)

@@ -1,5 +1,9 @@
 """Searching a queue's history of finished jobs, from the newest record to the oldest.
 
+A *record* describes one finished job. A *batch* is one key with a header and many records, oldest
+first, as compressed JSON. Its *offset* is the size of all earlier batches. The keys sort from the
+newest batch to the oldest.
+
 The nodes know nothing about the history, so the client reads all batches. It parses only those
 whose header or text shows that they may have a match.
 """
@@ -39,22 +43,24 @@ class Query(NamedTuple):
     def header_allows(self, batch: Batch) -> bool:
         """Return False if the batch's header shows that no record matches."""
         header = batch.header
-        if header is None:
+        if header is None:  # the batch is damaged, or has an unknown format
             return False
         return not self.id or header.lowest_id <= self.id <= header.highest_id
 
     def text_allows(self, text: bytes) -> bool:
-        """Return False if the JSON of a batch shows that no record matches."""
-        if self.id and b"[%d," % self.id not in text:  # the start of its record
+        """Return False if a quick search in the JSON of a batch shows that no record matches. True
+        only means that the batch must be parsed. `as_stored` encodes a value as in that JSON."""
+        if self.id and b"[%d," % self.id not in text:  # a record is a list that begins with its id
             return False
         if self.task and as_stored(self.task) not in text:
             return False
         if not self.find:
             return True
         escaped = as_stored(self.find)[1:-1].lower()  # without the quotes
-        if escaped.isdigit() and b"\\u" not in text:  # such an escape ends in digits
-            # This is a faster and less exact form of `_pattern`, for the many numbers in a batch:
-            # the number with no digit after it, and no digit other than 0 before it.
+        # A number must match as a whole: no digit may follow it, and no digit but 0 may precede it.
+        # An escape such as \u0001 would look like a preceding digit, so the text must have none.
+        if escaped.isdigit() and b"\\u" not in text:
+            # This is faster and less exact than `_pattern`, for the many numbers in a batch.
             return re.search(b"%b(?![0-9])(?<![1-9]%b)" % (escaped, escaped), text) is not None
         return escaped in text.lower()
 
@@ -74,8 +80,11 @@ class Query(NamedTuple):
 
 @functools.lru_cache(maxsize=16)
 def _pattern(text: bytes) -> re.Pattern[bytes]:
-    """Return the pattern of a search text. A number matches only as a whole, apart from leading
-    zeros. Otherwise the orders 1230 and 5123 would hide the older order 123."""
+    """Return the regular expression for a search text.
+
+    A number matches only as a whole, apart from leading zeros. Otherwise a search for order 123
+    would be flooded with newer jobs, such as those for the orders 1230 and 5123.
+    """
     if text.isdigit():
         return re.compile(b"(?<![0-9])0*%b(?![0-9])" % text)
     return re.compile(re.escape(text))
@@ -139,14 +148,18 @@ def search(
     local: str | None = None,
     requests_max: int | None = None,
 ) -> Steps[Found]:
-    """Return up to `limit` matches after the cursor `after`, the newest first. With `requests_max`,
-    the search may end early with fewer."""
+    """Return up to `limit` matches after the cursor `after`, the newest first.
+
+    After `requests_max` pages of batches, the search returns early with a cursor to continue from.
+    Only a search that reaches the end of the history returns the period that the history covers.
+    """
     if len(to_bytes(key_of(queue, 0))) > KEY_BYTES_MAX:  # the name is too long for a history
         return Found([], after=None, period=None)
     matches: list[Match] = []
     last_key: str | bytes | None = b""
     if after is not None:
-        last_key = key_of(queue, after.offset + 1)  # sorts just before the cursor's batch
+        # Higher offsets sort first, so a listing after this key begins with the cursor's batch.
+        last_key = key_of(queue, after.offset + 1)
     oldest = None  # the header of the oldest undamaged batch so far
     requests = 0
     while last_key is not None:
@@ -158,7 +171,8 @@ def search(
                 if len(matches) == limit:
                     return Found(matches, matches[-1].cursor, period=None)
                 matches.append(match)
-                if query.id and len(matches) == limit:  # an id seldom has a further record
+                # An id seldom has another record, so do not read the whole history to find one.
+                if query.id and len(matches) == limit:
                     return Found(matches, match.cursor, period=None)
         last_key = page.after
         requests += 1
@@ -170,7 +184,9 @@ def search(
 
 
 def _period(oldest: Header | None, newest: Batch | None) -> Period | None:
-    """Return the period of a history. If one of its ends is damaged or gone, use the other."""
+    """Return the period that a history covers, from the header of its oldest batch and from its
+    newest batch. If only one of the two headers is readable, use it for both ends. Returns None if
+    neither is, or if the history is empty."""
     if newest is None:
         return None
     last = newest.header or oldest
@@ -190,6 +206,7 @@ def _matches_in(batch: Batch, query: Query, after: Cursor | None) -> list[Match]
     records = decode_records(text)
     if after is not None and after.offset == batch.offset:
         del records[after.records_left :]
+    # The search continues with the records before a match, and `index` is their number.
     matches = [
         Match(record, Cursor(batch.offset, index))
         for index, record in enumerate(records)

@@ -3,10 +3,12 @@
 Only reads are sent, so a token with the role `read` is enough, and the parts of the result may be
 from slightly different moments.
 
-A workflow stores an *entry* for each step or wait, and its *timeline* (values/timelines.py) has a
-row for each entry. A *gather* is a wait for child jobs. A *marker* is the text in a message's field
-`parent`. It names the child's parent job, or a key that exists until a database transaction
-commits.
+- A JobKeys object is a job's queue and id, and its attributes are the names of the job's keys.
+- A workflow stores an *entry* for each step or wait. Its *timeline* has a *row*, a dict for
+  display, for each entry. A row's `seconds` is its duration, and None until it has ended.
+- A *gather* is a wait for child jobs.
+- A message is *waiting* if it was released with a delay, which is not a failure.
+- `local` is the address of the node to read from, or None for the leader.
 """
 
 import contextlib
@@ -75,7 +77,7 @@ def details(
         reports = yield from progress_of([job], local)
         result.progress = reports.get(job)
         yield from _read_steps(job, result, now, local)
-        if message is not None and message.waiting:
+        if message is not None and message.waiting:  # perhaps no worker could start the job
             result.unstarted = yield from unstarted_of(job, local)
     if message:
         with contextlib.suppress(MalformedError, RefusedError, *UNREADABLE):
@@ -84,14 +86,19 @@ def details(
 
 
 def _read_marker(message: Listed, result: Details, local: str | None) -> Steps[None]:
-    """Set `parent` and `is_held` in the result, from the marker in the message's body."""
+    """Set `parent` and `is_held` in the result, from the field `parent` of the message's body.
+
+    That field is the name of a key, the *marker*. For a child job, the name contains the parent's
+    queue and id. For a job that is held until a database transaction commits, the key exists until
+    that commit.
+    """
     marker = json.loads(message.message)["parent"]
-    match = _PARENT.fullmatch(marker)
+    match = _PARENT.fullmatch(marker)  # QUEUE/steps/ID/...
     if match:
         parent_queue, parent_id = match.groups()
         if to_bytes(parent_queue):
             result.parent = JobKeys(parent_queue, int(parent_id))
-    if _HELD.fullmatch(marker):
+    if _HELD.fullmatch(marker):  # QUEUE/held/...
         marker_item = yield keys.get(marker, local)
         result.is_held = bool(marker_item)
 
@@ -115,6 +122,7 @@ def _read_steps(job: JobKeys, result: Details, now: float, local: str | None) ->
         result.steps = kept_rows[-2 * STEPS_MAX :]
         result.omitted = len(rows) - len(result.steps)
 
+        # A gather's entry has the children's "ids" from their enqueue until it has their results.
         open_gathers = [
             key
             for key, row in rows.items()
@@ -123,8 +131,10 @@ def _read_steps(job: JobKeys, result: Details, now: float, local: str | None) ->
         for key in open_gathers[-_GATHERS_MAX:]:
             row = rows[key]  # the same dict as in `result.steps`
             row |= yield from _read_children(job, entries[key], result.gaps, local)
+            # If the gather and all its children have ended, but it has stored no results, then it
+            # has raised ChildError.
             if row["seconds"] is not None and row["counts"].keys() <= _ENDED_STATES:
-                row["state"] = "failed"  # the gather has raised ChildError
+                row["state"] = "failed"
     except RefusedError as error:
         result.gaps.append(f"the children cannot be read: {error}")
     except (MalformedError, *UNREADABLE):
@@ -152,7 +162,8 @@ def waits_of(job: JobKeys, now: float) -> Steps[list[dict[str, Any]] | None]:
 
 
 def unstarted_of(job: JobKeys, local: str | None = None) -> Steps[Unstarted | None]:
-    """Return the record of a waiting job, if it waits because a worker could not start it."""
+    """Return the record that a worker stores when it cannot start a job and gives it back with a
+    delay. Returns None if there is no such record, or if that delay is over."""
     with contextlib.suppress(MalformedError):
         item = yield keys.get(job.unstarted, local)
         unstarted = Unstarted.of(item)
@@ -166,7 +177,7 @@ def progress_of(jobs: list[JobKeys], local: str | None = None) -> Steps[dict[Job
     values = yield from _read_keys((job.progress for job in jobs), local)
     reports = {}
     for job in jobs:
-        with contextlib.suppress(*UNREADABLE):
+        with contextlib.suppress(*UNREADABLE):  # the job has no report, or an invalid one
             value = json.loads(values[to_bytes(job.progress)])["value"]
             reports[job] = excerpt(json.dumps(value, ensure_ascii=False), _PROGRESS_LENGTH)
     return reports
@@ -185,12 +196,13 @@ def _read_keys(names: Iterable[str], local: str | None) -> Steps[dict[bytes, byt
     while start < len(ordered):
         first_key = ordered[start]
         folder, _, digits = first_key.rpartition(b"/")
-        # Ask for as many rows as there are wanted keys within one page of ids. Keys are sorted as
-        # text, so the last of these ids must not have more digits than the first.
+        # Ask for as many rows as there are wanted keys among the next KEYS_PAGE ids. Keys are
+        # sorted as text, so that range ends where ids get another digit: from 950, it ends at 999.
         last_id = min(int(digits) + keys.KEYS_PAGE - 1, 10 ** len(digits) - 1)
         end = bisect_right(ordered, b"%b/%d" % (folder, last_id), lo=start + 1)
         limit = min(end - start, keys.KEYS_PAGE)
-        # A listing begins after a key, so make up one that sorts just before the first key.
+        # A listing begins after a given key. So make up one that sorts just before the first key:
+        # lower its last digit by one, and append the highest byte.
         after = first_key[:-1] + bytes([digits[-1] - 1, 0xFF])
         has_more, rows = yield keys.page(folder + b"/", after[:_KEY_BYTES_MAX], limit, local)
         values |= {key: value[:_VALUE_BYTES_MAX] for key, _, value in rows if key in wanted}
@@ -209,8 +221,10 @@ def _read_children(
     """Return the fields `counts` and `children` for the row of an open gather.
 
     `counts` has the number of children in each state. `children` lists the failing ones, and a few
-    that are pending.
+    that are pending. `entry` is the gather's stored entry, and `gaps` gets a line if some children
+    could not be found.
     """
+    # The entry has the children's ids, and their queues and task names as pairs (name, count).
     queues = _expand_runs(entry["queues"])
     task_names = _expand_runs(entry["tasks"])
     children = map(JobKeys, queues, map(int, entry["ids"]))
@@ -228,7 +242,7 @@ def _read_children(
             message = listed[child]
             reason = ""
             if not message.waiting:
-                reason = JobProgress.of(message, 0).reason
+                reason = JobProgress.of(message, now_ms=0).reason  # of its last failure, or ""
             if reason:
                 state = "retrying"
                 failing.append((child, state, reason))
@@ -246,16 +260,19 @@ def _read_children(
 
 
 def _expand_runs(runs: Iterable[tuple[object, int]]) -> Iterator[str]:
-    """Return each name as often as its pair (name, count) says. The result is lazy, because the
-    counts come from a stored value that may be damaged."""
+    """Expand pairs (name, count): `[("a", 2), ("b", 1)]` gives "a", "a", "b". The result is lazy,
+    because the counts come from a stored value that may be damaged, and so may be huge."""
     return (str(name) for name, count in runs for _ in range(count))
 
 
 def _find_messages(
     parent: JobKeys, pending: list[JobKeys], child_count: int, gaps: list[str], local: str | None
 ) -> Steps[dict[JobKeys, Listed]]:
-    """Return the messages of the first few pending children, and of the others that are retrying.
-    If the search for those is incomplete, add a line to `gaps`."""
+    """Return the messages of a gather's pending children, as far as they are worth showing.
+
+    The first _PENDING_MAX children are looked up by id. Of the others, only those that are retrying
+    are searched for. If that search is incomplete, add a line to `gaps`.
+    """
     listed: dict[JobKeys, Listed] = {}
     for child in pending[:_PENDING_MAX]:
         _, page = yield from messages.listing(
@@ -272,7 +289,8 @@ def _find_messages(
         if page:
             listed[child] = page[0]
 
-    marker_part = f"{reservedkeys.STEPS.folder}{parent.id}/"  # is in the body of every child
+    # The body of every child refers to its parent with a text that contains "/steps/PARENT_ID/".
+    parent_reference = f"{reservedkeys.STEPS.folder}{parent.id}/"
     for queue in dict.fromkeys(child.queue for child in pending[_PENDING_MAX:]):
         _, page = yield from messages.listing(
             to_bytes(queue),
@@ -280,12 +298,13 @@ def _find_messages(
             local=local,
             state="retrying",
             id=None,
-            find=marker_part,
+            find=parent_reference,
             after=None,
             preview=1,
             requests_max=_SEARCHES_MAX,
         )
         listed |= {JobKeys(queue, message.id): message for message in page}
+        # `page.after` is set if the search has stopped before the end of the queue.
         if page.after and len(page) < min(page.counts.retrying, child_count):
             gaps.append("there are too many delayed messages to find all retrying children")
     return listed

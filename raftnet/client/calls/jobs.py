@@ -1,4 +1,9 @@
-"""Jobs: submitting one, and waiting for its result."""
+"""Jobs: submitting one, and waiting for its result.
+
+The cluster stores a job's *outcome* in a key: the state "pending", "done" or "failed", with the
+result or the reason. Without that key, the state is "unknown". A *watch* is a request that waits
+for a key to change. Operations are generators that yield requests and are sent their results.
+"""
 
 import contextlib
 import math
@@ -50,7 +55,8 @@ def submit(
     group: Tag | None,
     keep_s: Time,
 ) -> Command[Any]:
-    """Enqueue a job. The command's result is `job(id)`, the object that represents it."""
+    """Enqueue a job whose result is kept for `keep_s`. The command's result is `job(id)`, the
+    object that represents the job."""
     if not milliseconds(keep_s, "keep_s"):
         raise MalformedError("keep_s must be above 0: use enqueue for a message without a result")
     enqueue = enqueues.enqueue(queue, message, priority, delay_s, ttl_s, dedup, group, keep_s)
@@ -99,11 +105,12 @@ class JobBase:
             deadline = math.inf
         else:
             deadline = clock() + milliseconds(timeout_s, "timeout_s") / 1000
-        seen = None
+        seen = None  # the newest outcome that was read, with its log index
         first_wait_s = min(deadline - clock(), self._client.timeout_s, _FIRST_WATCH_S)
         if first_wait_s > 0:
+            # From index 0, a watch returns as soon as the job is not pending.
             seen = yield _watch(self._key, from_index=0, wait_s=first_wait_s)
-        if seen is None:
+        if seen is None:  # there was no watch, or it has timed out
             seen = yield _read(self._key)
         while seen.outcome.state == "pending":
             left_s = deadline - clock()
@@ -128,13 +135,16 @@ class JobBase:
         if state == "unknown":
             text = "is unknown: check its queue and id, or submit jobs with a longer keep time"
         elif state == "pending":
-            _, reason, progress = yield from self._progress()
+            _, reason, progress = yield from self._progress()  # attempt, last failure, one line
             text = f"is still pending: {progress or 'wait longer'}"
         raise JobError(f"job {self.id} of the queue {self._queue!r} {text}", state, reason)
 
     def _progress(self) -> Steps[JobProgress]:
-        """Return the progress that the job's message shows, within _PROGRESS_S. The result is empty
-        if the message is gone or cannot be read."""
+        """Return why the job is still pending: its attempt, its last failure, and a line of text.
+
+        These come from the job's message. The result is empty if the message is gone, or cannot be
+        read within _PROGRESS_S.
+        """
         deadline = clock() + _PROGRESS_S
         query = listings.Query(self._name, messages.STATES["all"], self.id, body_bytes_max=0)
         try:
@@ -148,7 +158,8 @@ class JobBase:
             return JobProgress()
         message = page.messages[0]
         progress = JobProgress.of(message, page.now_ms)
-        if message.waiting:  # perhaps because a worker could not start the job
+        if message.waiting:  # it was released with a delay
+            # If a worker did that because it could not start the job, this key has its error.
             key = JobKeys(self._queue, self.id).unstarted
             item = yield from self._get_before(key, deadline)
             unstarted = Unstarted.of(item)
@@ -169,22 +180,27 @@ class JobBase:
         return progress
 
     def _get_before(self, key: str, deadline: float) -> Steps[KeyItem | None]:
-        """Read a key. Returns None if it is absent, or cannot be read by `deadline` (`clock`)."""
+        """Read a key. Returns None if it is absent, or cannot be read before `clock()` reaches
+        `deadline`."""
         with contextlib.suppress(RaftnetError):
             left_s = deadline - clock()
             if left_s > 0:
-                wait_s = min(left_s - self._client.timeout_s, 0.0)  # shortens the time limit
+                # `wait_s` is added to the client's time limit, so this reduces that to `left_s`.
+                wait_s = min(left_s - self._client.timeout_s, 0.0)
                 return (yield keys.get(key, local=None)._replace(wait_s=wait_s))
         return None
 
     def _send(self, name: str, value: object, nonce: str) -> Steps[bool]:
-        """Send the job the event `name`, and return whether it was stored. A value that is bytes
-        must be JSON already. Any other value is converted to JSON."""
+        """Send the job the event `name`, and return whether it was stored.
+
+        A value that is bytes must be JSON already. Any other value is converted to JSON. `nonce` is
+        a unique text, which is used if the key that tracks the job's events has to be created.
+        """
         if isinstance(value, bytes):
             data = message_data(value, "event")
         else:
             data = message_data(json_data(None, value), "event")
-        if data is value:  # check that the given bytes are JSON
+        if data is value:  # the value was given as bytes: check that they are JSON
             json_data(None, read_json(data, "the event"))  # refuses NaN too
         return workflows.send_event(
             self._client._caller, JobKeys(self._queue, self.id), name, data, nonce
@@ -223,8 +239,11 @@ def _read(key: bytes) -> Question[_Seen]:
 
 
 def _watch(key: bytes, from_index: int, wait_s: float) -> Question[_Seen]:
-    """Wait for a change of a job's key after a log index. From index 0, wait until the job is not
-    pending. The result is None if `wait_s` ends first."""
+    """Wait until a job's key changes after the log index `from_index`, and return its outcome.
+
+    If `from_index` is 0, the watch begins with the key's current value, and ends at the first value
+    that is not "pending". The result is None if `wait_s` ends first.
+    """
     watch = encode_watch(False, WatchWhat.KEY, from_index, key)  # False: not a local watch
     while_value = None
     if not from_index:

@@ -1,8 +1,10 @@
 """Reads a workflow's stored steps from the cluster. values/storedsteps.py has their format.
 
-Large steps take several requests: one for the *head*, and further ones for the *parts* that the
-head counts. Meanwhile, the running job may append parts, or delete them and write other ones. The
-result is always the steps of one moment.
+The steps are a dict of *entries*, stored in the key `job.steps`, the *head*. If they are large,
+most of them are in further keys, the *parts*, and the head has the number of parts.
+
+Reading the parts takes further requests. Meanwhile, the running job may append parts, or delete
+them and write other ones. The result is always the steps of one moment.
 """
 
 from typing import NamedTuple
@@ -30,8 +32,9 @@ class StoredSteps(NamedTuple):
 def read_steps(
     job: JobKeys, head_item: KeyItem | None, local: str | None = None
 ) -> Steps[StoredSteps]:
-    """Return a job's steps, given its key `job.steps` as the caller has read it. Small steps need
-    no request. Raises ValueError if the head is damaged."""
+    """Return a job's steps. `head_item` is the key `job.steps` as the caller has read it, or None
+    if that is absent. Steps without parts need no request. Raises ValueError if the head is
+    damaged."""
     while head_item is not None:
         head = Head.decode(head_item.value)
         if not head.parts:
@@ -43,7 +46,9 @@ def read_steps(
         # The job may have written meanwhile. If its head has changed, start again with the new one.
         newest_item = yield keys.get(job.steps, local)
         if newest_item is not None and newest_item.version == head_item.version:
-            return stored  # the parts were only renewed, or one of them is lost
+            # The head is unchanged. So a part was only rewritten to renew its time to live, or it
+            # is missing, which reading again would not fix.
+            return stored
         head_item = newest_item
     return StoredSteps(Head(), [])
 
@@ -56,8 +61,11 @@ def _are_parts_older(job: JobKeys, stored: StoredSteps, head_version: int) -> bo
 
 
 def read_small_steps(job: JobKeys) -> Steps[Entries | None]:
-    """Return a job's entries with one request. They are empty if the job has parts, and None if it
-    has no steps. Raises ValueError if the steps are damaged."""
+    """Return a job's entries, if one request is enough to read them.
+
+    Returns {} if they are so large that they have parts, and None if the job has no steps. Raises
+    ValueError if the steps are damaged.
+    """
     head_item = yield keys.get(job.steps, local=None)
     if head_item is None:
         return None
@@ -68,8 +76,10 @@ def read_small_steps(job: JobKeys) -> Steps[Entries | None]:
 
 
 def read_unread_children(job: JobKeys, head_item: KeyItem | None) -> Steps[list[JobKeys]]:
-    """Return the children whose results the job has yet to read. A job with damaged steps has
-    none, because it cannot read any result either."""
+    """Return the child jobs that a workflow has started, and whose results it has not read yet.
+
+    If its steps are damaged, return none, because the job cannot read any result then.
+    """
     try:
         stored = yield from read_steps(job, head_item)
         return unread_children(stored.entries())

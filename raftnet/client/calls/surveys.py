@@ -51,7 +51,8 @@ def leader_of(caller: CallerState, queue: bytes) -> Steps[str]:
 
 
 def largest_groups(leader: str, queue: bytes) -> Steps[list[tuple[bytes, int]]]:
-    """Return groups with their numbers of messages, the largest first."""
+    """Return (group, number of messages) for a queue's largest groups, the largest first. `leader`
+    is the address of the leader of the queue's shard."""
     reply = yield from _ask(leader, Survey(Subject.GROUPS, queue))
     return [(name, row["messages"] or 0) for name, row in reply.rows(surveys.GROUPS).items()]
 
@@ -62,7 +63,9 @@ def figures_at(leader: str, queue: bytes = b"") -> Steps[Figures]:
     reply = yield from _ask(leader, Survey(Subject.POOLS, queue))
     consumers = {name.decode(errors="replace") for name in reply.rows(surveys.CONSUMERS)}
     result = Figures([], consumers)
-    # The survey has each key's version and age. The values are read with a listing of each folder.
+    # Each pool has a key QUEUE/raftnet.pools/ID. The survey has the version and age of each key,
+    # but not its value. The values are read with one listing for each folder, the key without its
+    # ID.
     rows = reply.rows(surveys.POOLS)
     folders = dict.fromkeys(key[: key.rindex(b"/") + 1] for key in rows)
     for folder in folders:
@@ -70,7 +73,7 @@ def figures_at(leader: str, queue: bytes = b"") -> Steps[Figures]:
         listed_keys = yield from list_keys(folder)
         for key, version, value in listed_keys:
             row = rows.get(key)
-            if not row:
+            if not row:  # the survey has not reported this key
                 continue
             age_ms = 0  # for a key that was written again after the survey
             if row["version"] == version:
@@ -100,9 +103,10 @@ def figures(caller: CallerState, names: list[bytes], timeout_s: float) -> Steps[
     if routes.map is None:  # an unsharded cluster
         leader = yield cluster.leader_status()
         return (yield from figures_at(leader.address))
-    prefix = routes.home.grant.prefix
-    if subject_of_prefix(prefix) != EVERY_SLOT:  # the client's token is limited to one slot
-        address = yield from leader_of(caller, prefix)
+    token_prefix = routes.home.grant.prefix  # the client may only use names that begin with this
+    is_on_one_shard = subject_of_prefix(token_prefix) != EVERY_SLOT
+    if is_on_one_shard:
+        address = yield from leader_of(caller, token_prefix)
         return (yield from figures_at(address))
     for number in routes.map.in_use():
         try:
@@ -120,6 +124,7 @@ def figures(caller: CallerState, names: list[bytes], timeout_s: float) -> Steps[
 def gap(shard: int, problem: object) -> str:
     """Return the sentence that says why a shard's figures could not be read. `shard` is 0 for an
     unsharded cluster, and `problem` is an error or a text."""
+    # A timeout has a short cause, such as "no leader", in its attribute `problem`.
     reason = getattr(problem, "problem", "") or problem
     if shard:
         return f"the figures of shard {shard} are missing: {reason}"

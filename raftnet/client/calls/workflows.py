@@ -1,8 +1,10 @@
 """Requests about a workflow from outside its run: sending it an event, removing the keys that it
 has left, and moving it to another queue (docs/internals/workflows.md).
 
-A job's *inbox* is a key that says which events the job waits for. Its value lets a sender detect
-that the job has changed or ended.
+A *workflow* is a job that stores the results of its *steps* in keys, and may wait for *events* or
+for child jobs. A JobKeys object is a job's queue and id, and its attributes are the names of the
+job's keys. One of them, the *inbox*, says which events the job waits for. A message's `origin` is
+its original queue if it is a dead letter, and otherwise empty.
 """
 
 import contextlib
@@ -38,9 +40,10 @@ def send_event(
     """Store an event, and wake the job in the same transaction if it waits for that event. Return
     False if the job is gone or is a dead letter, or if it already has an event with this name.
 
-    The transaction requires that the inbox still has the value from before the message was seen.
-    The job changes that value when it starts to wait, and deletes it when it succeeds. If there is
-    no inbox, one is first created with `nonce` in its value.
+    This reads the inbox, then the message, and stores the event only if the inbox is unchanged. The
+    job changes the inbox when it starts to wait, and deletes it when it succeeds. In both cases the
+    transaction fails, and this starts again. A missing inbox is first created, with the unique text
+    `nonce` in its value.
     """
     event_key = job.event(name)
     query = Query(queue_name(job.queue), messages.STATES["all"], job.id, body_bytes_max=0)
@@ -63,13 +66,16 @@ def send_event(
             when.append({"kv": job.inbox, "equals": inbox.value})
             operations = [
                 {"put": event_key, "value": data, "ttl": KEPT_S},
+                # The same value, but with a new version and time to live.
                 {"put": job.inbox, "value": inbox.value, "ttl": KEPT_S},
             ]
+            # A waiting job is a delayed message. So is a job that has failed since it wrote the
+            # inbox, but that one has more deliveries, and its backoff must not be cut short.
             state = inbox.json()
             waits_for_event = (
                 name in state.get("waits", ())
                 and message.state == "delayed"
-                and message.deliveries == state["attempts"]  # otherwise the delay is a backoff
+                and message.deliveries == state["attempts"]
             )
             if waits_for_event:
                 operations.append({"promote": job.queue, "ids": [job.id]})
@@ -86,8 +92,11 @@ def send_event(
 
 
 def wake_parents(caller: CallerState, requests: list[bytes]) -> Steps[None]:
-    """Wake the parents of children that have ended, and delete the keys in `requests`. These are
-    the children's `awaited` keys, each of which holds the queue and id of a waiting parent."""
+    """Wake the workflows that wait for child jobs that have ended.
+
+    `requests` are the names of those children's `awaited` keys. Each key holds the queue and id of
+    the waiting parent, whose message is delayed. The keys are deleted, and the delays are ended.
+    """
     parent_ids: dict[bytes, list[int]] = {}  # by queue
     batch_size = _OPERATIONS_MAX // 2  # each key needs two operations
     for start in range(0, len(requests), batch_size):
@@ -117,11 +126,11 @@ def remove_leftovers(caller: CallerState, queue: str, ids: Sequence[int]) -> Ste
     for job in jobs:
         if job.steps not in present and job.inbox not in present:
             continue
-        # Delete the inbox first, because that stops the senders of events.
+        # Delete the inbox first. No new event can be stored without it, so none is left behind.
         yield from execute(caller, [{"delete": job.inbox}], when=None)
         head_item = yield keys.get(job.steps, local=None)
         children = yield from stepreader.read_unread_children(job, head_item)
-        parts = yield from list_keys(job.parts_prefix)
+        parts = yield from list_keys(job.parts_prefix)  # the further keys of large steps
         events = yield from list_keys(job.events_prefix)
         names: list[str | bytes] = [job.steps]
         names += [key for key, _, _ in parts + events]
@@ -138,13 +147,18 @@ def execute_all(caller: CallerState, operations: list[Any]) -> Steps[None]:
 def redrive(
     caller: CallerState, queue: bytes, to: str, limit: int | None, ids: Iterable[int] | None
 ) -> Steps[queues.Moved]:
-    """Redrive messages, with a warning if workflows may move to another queue. Steps and events are
-    stored under a job's queue, so they do not move with it."""
+    """Move dead letters to the queue `to`, or back to their original queues if `to` is empty.
+
+    Warn if workflows may have moved to a queue other than their original one. Their steps and
+    events are stored under that queue's name, so they do not move along.
+    """
     if ids is not None:
         ids = check_ids(ids)
     limit = checked_limit(limit)
     may_lose_steps = False
-    if to and not caller.client_state.resumed:  # check first, because the move erases the origins
+    # Check before the move, because it erases the origins. A call that resumes an earlier request
+    # skips the check.
+    if to and not caller.client_state.resumed:
         may_lose_steps = yield from _may_lose_steps(queue, queue_name(to, "to"))
     moved = yield from queues.redrive(caller, queue, to, limit, ids)
     if moved and may_lose_steps:
@@ -173,17 +187,17 @@ def _may_lose_steps(queue: bytes, to: bytes) -> Steps[bool]:
         ) from None
     origins = {message.origin or queue for message in page.messages}
     for origin in origins - {to}:
-        if len(origin) > JOB_QUEUE_BYTES_MAX:
+        if len(origin) > JOB_QUEUE_BYTES_MAX:  # a queue with such a long name cannot have jobs
             continue
         for family in (reservedkeys.STEPS, reservedkeys.EVENTS):
             try:
-                prefix = origin + family.folder_bytes
+                prefix = origin + family.folder_bytes  # QUEUE/steps/ or QUEUE/events/
                 _, rows = yield keys.page(prefix, after=b"", limit=1, local=None)
                 if rows:
                     return True
             except RefusedError:  # the origin is outside the token's prefix
                 break
-            except NoAnswerError:  # its shard is down, which must not prevent the move
+            except NoAnswerError:  # its shard is down: warn to be safe, but allow the move
                 return True
     return False
 
@@ -198,6 +212,8 @@ def existing(caller: CallerState, names: list[str]) -> Steps[set[str]]:
         return set()
     lowest = to_bytes(min(names))
     highest = to_bytes(max(names))
+    # List the keys with the prefix that all names share. The listing begins after `lowest[:-1]`,
+    # which sorts before the lowest name.
     common_length = max(
         length for length in range(len(lowest) + 1) if highest.startswith(lowest[:length])
     )
@@ -206,7 +222,7 @@ def existing(caller: CallerState, names: list[str]) -> Steps[set[str]]:
     )
     if has_more:
         last_key, _, _ = rows[-1]
-        if last_key < highest:
+        if last_key < highest:  # the listing has not reached all names
             return (yield from _read_each(caller, names))
     listed = {key.decode(errors="surrogateescape") for key, _, _ in rows}
     return listed.intersection(names)
