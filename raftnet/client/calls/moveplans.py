@@ -3,8 +3,12 @@
 A plan first gives each shard its share of the slots. For a rebalance, it then exchanges large slots
 for small ones until the data is even too. Only the difference from today's owners is moved.
 
-Shards are given by their numbers; `staying` lists those that remain in the store. A set of slots is
-an integer with one bit for each slot. A *load* is the size and memory that some slots' data needs.
+- A *slot* is one of the SLOTS hash buckets of names that shards own. A set of slots is an integer
+  with one bit for each slot.
+- A *group* is a set of slots that can only move together, because their queues are *linked* by a
+  subscription or a dead-letter setting. Most groups have one slot.
+- A *load* is the size and memory that some slots' data needs.
+- Shards are given by their numbers; `staying` lists those that remain in the store.
 """
 
 from collections.abc import Callable, Collection, Iterable
@@ -16,8 +20,8 @@ from raftnet.wire.moves import Load, SlotLoad
 from raftnet.wire.shards import set_of, slots_in
 from raftnet.wire.slots import SLOTS
 
-# Two shards are uneven if their sizes differ by this fraction of their sum. Once anything has to
-# move, the stricter second figure applies, so that a repeated rebalance finds nothing to do.
+# Two shards are uneven if their sizes differ by this fraction of their sum. The second figure
+# applies once anything has to move.
 _UNEVEN = 0.2
 _STILL_UNEVEN = 0.04
 _GAP_BYTES_MIN = 1024 * 1024  # a smaller difference is not worth a pause
@@ -38,17 +42,21 @@ MayMove = Callable[[Group, int], bool]  # whether the group may move to the shar
 
 
 def group_of(slots: int, owner: int, rows: Collection[SlotLoad]) -> Group:
-    """Return these slots as one group. `rows` has the load of each slot that is not empty."""
+    """Return these slots as one group. `rows` has the load of each slot that is not empty.
+
+    For use in errors, the group also gets a name from its largest slot, and the name of a queue
+    that cannot move yet because of an `old_lease`, one from before the cluster was sharded.
+    """
     total_load = reduce(Load.plus, (row.load for row in rows), Load())
     _, largest_name = max([(row.load.size, row.name) for row in rows], default=(0, b""))
-    old_lease = max([row.old_lease for row in rows], default=b"")  # empty only if no slot has one
+    old_lease = max([row.old_lease for row in rows], default=b"")  # any one that is not empty
     return Group(slots, owner, total_load, largest_name, old_lease)
 
 
 def groups_of(slots: int, owner: int, rows: Iterable[SlotLoad]) -> list[Group]:
     """Divide a shard's slots into groups, and return these with the highest slots first. A slot
     that has no row is empty, and forms its own group."""
-    rows_by_group: dict[int, list[SlotLoad]] = {}
+    rows_by_group: dict[int, list[SlotLoad]] = {}  # the rows of linked slots have the same `group`
     for row in rows:
         if slots & (1 << row.slot):
             rows_by_group.setdefault(row.group, []).append(row)
@@ -57,7 +65,7 @@ def groups_of(slots: int, owner: int, rows: Iterable[SlotLoad]) -> list[Group]:
     for linked_rows in rows_by_group.values():
         linked_slots = set_of(row.slot for row in linked_rows)
         groups.append(group_of(linked_slots, owner, linked_rows))
-        empty_slots -= linked_slots
+        empty_slots -= linked_slots  # clears their bits
     groups += [Group(1 << slot, owner) for slot in slots_in(empty_slots)]
     return sorted(groups, reverse=True)
 
@@ -85,9 +93,13 @@ def plan(
     may_move: MayMove,
     shares_data: bool,
 ) -> Plan:
-    """Return the moves that empty the shard `leaving` or, if that is None, give all shards the same
-    number of slots. With `shares_data`, the moves also even out the amount of data."""
-    surplus = surplus_of(groups, staying)
+    """Return the new owner of each group that should move.
+
+    The moves empty the shard `leaving` or, if that is None, give all shards the same number of
+    slots. With `shares_data`, they also even out the amount of data. `may_move(group, target)` can
+    rule out a move.
+    """
+    surplus = surplus_of(groups, staying)  # slots above each shard's share; negative if below
     owners = {group: group.owner for group in groups}
     target = 0  # of the last planned move; 0 while there is none
     for group in groups:
@@ -105,13 +117,16 @@ def plan(
                 targets.append(number)
         if not targets:
             continue
-        # Keep the last target until it has its share, because runs of slots keep the map short.
+        # Keep the last target until it has its share, and then take the one that lacks the most.
+        # Consecutive slots then get the same owner, which keeps the encoded shard map short.
         if target not in targets or surplus[target] >= 0:
             target = min(targets, key=surplus.__getitem__)
         owners[group] = target
         surplus[source] -= count
         surplus[target] += count
     if shares_data:
+        # Only a large difference in data starts a move. Once anything moves, a stricter threshold
+        # applies, so that a repeated rebalance finds nothing to do.
         threshold = _UNEVEN
         if target:
             threshold = _STILL_UNEVEN
@@ -149,17 +164,21 @@ def _exchange(owners: Plan, staying: list[int], threshold: float, may_move: MayM
         # ones, a slot that is on the large shard today comes first, because it need not move.
         returnable = [group for group in movable(small, large) if group.slots.bit_count() == 1]
         returnable.sort(key=lambda group: (group.load.size, group.owner != large))
-        size_of_first = [0, *accumulate(group.load.size for group in returnable)]  # by their count
+        # `size_of_first[n]` is the total size of the first n of them.
+        size_of_first = [0, *accumulate(group.load.size for group in returnable)]
 
         new_gaps = {}  # the gap after the exchange, for each group that narrows it noticeably
         for group in movable(large, small):
             count = group.slots.bit_count()
             if count <= len(returnable):
+                # One shard loses the bytes that the other gains, so they count twice.
                 new_gap = gap - 2 * (group.load.size - size_of_first[count])
-                if abs(new_gap) < gap - gap // SLOTS:
+                gain_min = gap // SLOTS  # ignore a gain of about a thousandth or less
+                if abs(new_gap) < gap - gain_min:
                     new_gaps[group] = new_gap
         if new_gaps:
-            # A group that reverses the difference moves more than needed, so it comes last.
+            # Choose the smallest new gap. A negative gap means that more than needed would move, so
+            # such groups come last.
             best = min(new_gaps, key=lambda group: (new_gaps[group] < 0, abs(new_gaps[group])))
             for group in returnable[: best.slots.bit_count()]:
                 owners[group] = large

@@ -1,7 +1,10 @@
 """Whether a move fits its source and its target, and the advice if it does not. No I/O.
 
-A *parcel* is the data of one move. A *load* (wire/moves.py) is what that data needs: its `size` in
-the parcel, the memory for its `objects`, and its `totals` of keys, schedules and so on.
+- A *move* takes slots (hash buckets of names) from one shard to another. A *group* is a set of
+  slots that can only move together.
+- A *parcel* is the data of one move. The command PACK makes it on the source shard.
+- A *load* is what that data needs: its `size` in the parcel, the memory for its `objects`, and its
+  `totals` of keys, schedules and so on. Sizes and memory are in bytes.
 """
 
 from enum import IntEnum
@@ -37,26 +40,33 @@ class Problem(NamedTuple):
 
 
 class Space(NamedTuple):
-    """The limits of one move."""
+    """The limits of one move from the shard `source` to the shard `target`.
+
+    `max_size` is the user's --max-size, and `parcel` is the most that the source can pack at once.
+    `room` is the target's free memory and disk space. `left` is how many more keys, schedules and
+    so on the target may hold.
+    """
 
     source: int
     target: int
-    max_size: int  # from --max-size
-    parcel: int  # the size of the largest parcel that the source can make
-    room: Room  # the target's free memory and disk space
-    left: Totals  # how many more keys, schedules and so on the target may hold
+    max_size: int
+    parcel: int
+    room: Room
+    left: Totals
 
     def limit(self, load: Load) -> int:
-        """Return the size limit to send in the PACK of a load that fits. The limit uses all spare
-        room, because the slots may have grown since their load was read."""
+        """Return the largest parcel size that the PACK of this load should allow.
+
+        The load is known to fit, but its slots may have grown since it was read. So the limit is as
+        high as all resources permit.
+        """
+        # The target's memory holds the parcel _COPIES times. The objects of any further data were
+        # not measured, so each further byte is assumed to need _UNMEASURED_COPIES bytes.
         spare_memory = self.room.memory - _COPIES * load.size - load.objects
-        key_padding = load.size - load.data_size  # does not count towards --max-size
-        return min(
-            self.max_size + key_padding,
-            self.parcel,
-            self.room.disk,
-            load.size + spare_memory // _UNMEASURED_COPIES,
-        )
+        growth_max = spare_memory // _UNMEASURED_COPIES
+        # `size` includes a fixed overhead for each key, which does not count towards --max-size.
+        key_padding = load.size - load.data_size
+        return min(self.max_size + key_padding, self.parcel, self.room.disk, load.size + growth_max)
 
     def problem(self, group: Group) -> Problem | None:
         """Return why the group does not fit, or None."""
@@ -71,7 +81,7 @@ class Space(NamedTuple):
                 f"{readable_size(self.parcel)} at once",
                 shrink_or + "restart its nodes with a higher --memory",
             )
-        needed = _COPIES * size + objects
+        needed = _COPIES * size + objects  # the target holds it as chunks, log entries and data
         if needed > self.room.memory:
             return Problem(
                 Rank.TARGET,
@@ -109,30 +119,39 @@ class Space(NamedTuple):
 
 
 def unmeasured(size: int) -> Load:
-    """Return the load for a size that a shard of state version 4 has estimated. Such a shard says
-    nothing about memory, so the memory for the objects is guessed."""
-    return Load(size, (_UNMEASURED_COPIES - _COPIES) * size)
+    """Return the load for a parcel size that an older shard (state version 4) has estimated.
+
+    Such a shard does not report the memory for the objects. The target is assumed to need
+    _UNMEASURED_COPIES times the size in all, of which the parcel itself takes _COPIES times.
+    """
+    return Load(size, objects=(_UNMEASURED_COPIES - _COPIES) * size)
 
 
 def sizes_from_memory(reply: bytes, is_disk_full: bool) -> Sizes:
-    """Estimate the room of a shard that lacks SIZES, from its leader's MEMORY_REPLY.
+    """Estimate a shard's room for a move from its leader's MEMORY_REPLY, if the shard is too old to
+    report that room itself.
 
-    The fractions are those of node/capacity/memory.py, but such a shard needs twice the memory for
-    a PACK. `is_disk_full` is used only if the reply says nothing about the disk.
+    This repeats the calculation of newer nodes (node/capacity/memory.py). A node is full at 90 % of
+    its limit, and a move may fill the target up to 70 %. `is_disk_full` is used only if the reply
+    says nothing about the disk.
     """
     used, limit, _ = decode_memory_reply(reply)
     disk = decode_disk_use(reply)
-    limit = limit or _UNLIMITED
+    limit = limit or _UNLIMITED  # 0 means that the node has no limit
     if disk:
-        disk_room = (disk.free * 7 - disk.needed * 11) // 54
+        # A disk is full (90 %) when the space `needed` for the next snapshot is half of `needed` +
+        # `free`. So 70 % is 7/18 of that sum, and the room is what `needed` leaves of it.
+        spare_disk = (disk.needed + disk.free) * 7 // 18 - disk.needed
+        disk_room = spare_disk // 3  # a parcel is stored in the log, the snapshot and the pages
     elif is_disk_full:
         disk_room = 0
     else:
         disk_room = _UNLIMITED
-    packing_memory = max(limit * 9 // 10 - used, limit // 20)  # up to 90 %, but at least 5 %
+    # A PACK may fill the memory up to 90 %, and may always use the reserve of 5 %.
+    packing_memory = max(limit * 9 // 10 - used, limit // 20)
     room = Room(
-        parcel=packing_memory // 4,
-        memory=max(limit * 7 // 10 - used, 0),  # up to the warning level of 70 %
+        parcel=packing_memory // 4,  # an older PACK needs four times the parcel's size
+        memory=max(limit * 7 // 10 - used, 0),
         disk=max(disk_room, 0),
     )
     unlimited_totals = Totals._make([_UNLIMITED] * len(_TOTALS))
@@ -140,8 +159,11 @@ def sizes_from_memory(reply: bytes, is_disk_full: bool) -> Sizes:
 
 
 def text_of(problems: list[Problem]) -> str:
-    """Return the error text for these problems. It describes only the hardest kind of problem, on
-    one shard, and names the largest groups that have it."""
+    """Return the error text for these problems.
+
+    It describes only the problem that is hardest to overcome, which has the lowest rank. It names
+    the largest groups that have a problem of that rank on the same shard.
+    """
     hardest = min(problems, key=lambda problem: (problem.rank, -problem.group.load.size))
     owner = hardest.group.owner
     similar = {
@@ -163,7 +185,8 @@ def text_of(problems: list[Problem]) -> str:
 
 
 def _describe_group(group: Group) -> str:
-    """Return a name in the group, shortened if it is long, and the group's size if it has one."""
+    """Return the text that stands for a group in an error: the name of one of its queues or keys,
+    shortened if it is long, and the group's size unless that is 0."""
     text = describe_name(group.name[:_NAME_BYTES_MAX])
     if len(group.name) > _NAME_BYTES_MAX:
         text += "..."

@@ -4,11 +4,15 @@ A command only checks that a move fits (moveroom.py), sends PACK and waits. From
 continues without the command. A shard below state version 5 cannot report its sizes, so its slots
 count as empty until a PACK says that one is too large.
 
+- A *slot* is a hash bucket of names, which one shard owns. A set of slots is an integer with one
+  bit for each slot. Shards are numbered from 1, and `store.map` lists them and the slots' owners.
+- A *view* is what one shard knows about the store, including its parcel.
 - A *parcel* is the data of one move. PACK takes it out of the source shard, which keeps the parcel
   until the target has installed it. A shard has at most one parcel at a time.
 - The *mover* is a child process of the source's leader that sends the parcel to the target.
-- A *group* is a set of linked slots, which can only move together (moveplans.py). A set of slots is
-  an integer with one bit for each slot.
+- A *group* is a set of slots that can only move together, because their queues are *linked* by a
+  subscription or a dead-letter setting. Its *load* is the size and memory that its data needs.
+- A *Space* has the limits of one move: what the source can pack, and what the target can hold.
 - An *obstacle* is a reason that PACK gives for leaving slots behind. A *problem* is such a reason
   with advice for the user (moveroom.py).
 - An *old lease* is a lease from before the cluster was sharded. Its queue cannot move until it
@@ -52,12 +56,15 @@ _LINKED = "a subscription or a dead-letter setting"
 
 
 def deliver(router: Router) -> Steps[bool]:
-    """Send the parcel of the client's home shard to its target, chunk by chunk, and then drop it.
-    Returns False if there is no parcel. Several movers may do this at once."""
+    """Do the mover's work: send a parcel to its target, chunk by chunk, and then drop it.
+
+    The source is the client's home, the shard at its first address. Returns False if that has no
+    parcel. Several movers may do this at once.
+    """
     store = Store(router)
     home = router.routes.home
     view = yield from store.view(home)
-    label = view.parcel
+    label = view.parcel  # describes the parcel; `label.entry` is the log index of its PACK
     if label is None:
         return False
     target = router.routes.nodes_of(label.target)
@@ -68,7 +75,7 @@ def deliver(router: Router) -> Steps[bool]:
         )
         if chunk is None:  # another mover has finished
             return True
-        # The target answers with the number of the next chunk that it needs.
+        # The target answers with the number of the next chunk that it needs, or with INSTALLED.
         chunk_number = yield from store.ask(
             target,
             Command(
@@ -153,13 +160,14 @@ class Moves:
         problem = space.problem(group)
         if problem:
             raise refusal(moveroom.text_of([problem]))
-        packed = yield from self._pack(space, group, count=0)
+        packed = yield from self._pack(space, group, count=0)  # 0: all slots or none
         for obstacle in packed.obstacles:
             if obstacle.reason == Reason.LINK:
                 raise refusal(
                     f"{_link_text(obstacle)}: raftnet shards move "
                     + name_words([*names, obstacle.other], f"--to {target}")
                 )
+            # If the source reports its sizes, the next attempt checks the new size before its PACK.
             if obstacle.reason == Reason.SIZE and not self._reports_sizes(source):
                 raise refusal(moveroom.text_of([_problem_of(obstacle, space)]))
         if packed.obstacles:
@@ -169,16 +177,17 @@ class Moves:
     def rebalance(self) -> Steps[None]:
         """Give all shards the same number of slots, and about the same amount of data."""
         store = self._store
-        yield from store.look()
-        store.need(store.map.in_use())
+        yield from store.look()  # reads the state of all shards
+        store.need(store.map.in_use())  # raises unless all of them are available
         yield from self._redistribute(leaving=None)
 
     def remove(self, number: int) -> Steps[None]:
         """Move a shard's slots to the other shards, and mark it as removed in the list of
         shards."""
         store = self._store
-        yield from store.look()
-        if number == store.map.owner_of(FIRST_SHARD):
+        yield from store.look()  # reads the state of all shards
+        master = store.map.owner_of(FIRST_SHARD)
+        if number == master:
             raise refusal(
                 f"shard {number} cannot be removed, because it has the master copy of "
                 "the list of shards and of the tokens"
@@ -192,8 +201,9 @@ class Moves:
         yield from self._redistribute(leaving=number)
         removed_entry = store.map.shards[number - 1]._replace(is_removed=True)
         yield from store.change_list({number: removed_entry})
+        # A cluster that is listed, but has never joined the store, reports the shard number 0.
         if number in store.shards and not store.shards[number].view.number:
-            del store.shards[number]  # it never joined the store, and `sync` need not make it join
+            del store.shards[number]  # or `sync` would make it join
         yield from store.sync()
         # Another command may have started a move to this shard meanwhile.
         yield from self._redistribute(leaving=number)
@@ -223,8 +233,10 @@ class Moves:
                 for number in store.map.in_use()
                 if number != leaving and not store.map.shards[number - 1].is_removed
             ]
+            # A rebalance evens out the data as well as the slots, if all sources report their
+            # sizes. The data keeps changing, so that is done only until one plan has been
+            # completed.
             shares_data = leaving is None and all(map(self._reports_sizes, parcel_limits))
-            # The data keeps changing, so it is evened out only once.
             planned = moveplans.plan(
                 groups, staying, leaving, may_move, shares_data and not has_completed_plan
             )
@@ -242,7 +254,7 @@ class Moves:
                 has_completed_plan = False
                 continue
 
-            # A shard that still has too many slots has only groups that are too large to give away.
+            # If a shard is still above its share, its groups have more slots than any shard lacks.
             surplus = moveplans.surplus_of(groups, staying)
             if leaving is None:
                 problems = [_too_many_linked(group) for group in groups if surplus[group.owner] > 0]
@@ -285,7 +297,9 @@ class Moves:
 
         for source, target in sorted(groups_by_route, key=data_on, reverse=True):
             groups = groups_by_route[source, target]
-            stuck_before = len(self._stuck)
+            stuck_before = len(
+                self._stuck
+            )  # `_stuck` records the moves that have proved impossible
             while groups and target not in self._full_targets:
                 space = yield from self._read_space(source, target)
                 space = yield from self._recheck_space(groups[0], space)
@@ -304,8 +318,9 @@ class Moves:
     def _move_group(self, space: Space, group: Group) -> Steps[bool]:
         """Move the group's slots in one parcel, and return whether all of them have moved.
 
-        A source that cannot report its sizes packs as many slots as it can, and only its obstacles
-        show which slots are stuck.
+        An older source cannot report its sizes, so the move could not be checked beforehand. Such a
+        source packs as many slots as it can. The slots that it names as obstacles are then marked
+        as stuck, so that the next plan avoids them.
         """
         reports_sizes = self._reports_sizes(space.source)
         if reports_sizes:
@@ -315,6 +330,7 @@ class Moves:
         packed = yield from self._pack(space, group, count)
         stuck_before = len(self._stuck)
         for obstacle in packed.obstacles:
+            # PARCEL only says that another move is in progress.
             if not reports_sizes and obstacle.reason != Reason.PARCEL:
                 self._mark_stuck(_problem_of(obstacle, space), space.target)
         # If nothing has moved or was marked as stuck, the next plan is the same, so pause first.
@@ -325,22 +341,22 @@ class Moves:
     def _mark_stuck(self, problem: Problem, target: int) -> None:
         """Record that a group cannot move to the target, so that the next plans avoid that move.
 
-        A target without room for several groups gets nothing more, because it would otherwise get
-        all the empty slots.
+        Once a target has lacked room for as many groups as an error can name (NAMED_MAX), it counts
+        as full and gets nothing more. Otherwise the plans would fill its share with empty slots.
         """
         self._stuck[problem.group.slots, target] = problem
         groups_without_room = 0
         for (_, stuck_target), stuck_problem in self._stuck.items():
-            if stuck_target == target and stuck_problem.rank == Rank.TARGET:
+            if stuck_target == target and stuck_problem.rank == Rank.TARGET:  # it lacked room
                 groups_without_room += 1
         if groups_without_room >= moveroom.NAMED_MAX:
             self._full_targets.add(target)
 
     def _refuse_or_wait(self, blocked: Plan) -> Steps[None]:
-        """Raise RefusedError with the reason why these moves are blocked.
+        """Raise RefusedError with the reason why these moves are blocked, or pause before a retry.
 
-        If the only problems are old leases, or none is found, another attempt may succeed. Then
-        pause instead.
+        `blocked` has the target of each group. A retry may succeed if the only problems are old
+        leases, or if no problem is found any more. A problem's `rank` is its kind.
         """
         problems = []
         spaces = {}  # by (source, target)
@@ -358,7 +374,8 @@ class Moves:
             problems = list(self._stuck.values())
 
         leased_queues = [problem.group.name for problem in problems if problem.rank == Rank.LEASE]
-        if len(problems) > len(leased_queues):
+        has_lasting_problem = len(problems) > len(leased_queues)
+        if has_lasting_problem:
             raise refusal(moveroom.text_of(problems))
         # The old leases may end during the pause, so let the next plan try their groups again.
         self._stuck = {
@@ -366,20 +383,24 @@ class Moves:
         }
         if leased_queues:
             yield from self._wait_for(Obstacle(Reason.OLD_LEASE, leased_queues[0]))
-        else:
+        else:  # the sizes or the free memory have changed since the plan was made
             yield from self._wait_for(Obstacle(Reason.SIZE))
 
     # --- one move
 
     def _reports_sizes(self, number: int) -> bool:
-        """Return whether the shard's state version has SIZES, which reports the sizes of its
+        """Return whether the shard supports the command SIZES, which reports the sizes of its
         slots."""
-        return self._store.shards[number].leader.state_version >= Operation.SIZES.row.since
+        version_needed = Operation.SIZES.row.since
+        return self._store.shards[number].leader.state_version >= version_needed
 
     def _read_sizes(self, number: int, slots: int = 0) -> Steps[Sizes]:
-        """Read a shard's room for a move, and the loads of the slots in the set `slots`. For a
-        shard without SIZES, estimate the room from its leader's memory, and return no loads."""
-        self._store.need([number])
+        """Read a shard's free memory and disk space for a move, and the loads of these slots.
+
+        An older shard lacks the command SIZES. Its free space is estimated from its leader's memory
+        report, and no loads are returned.
+        """
+        self._store.need([number])  # raises unless the shard is available
         shard = self._store.shards[number]
         if self._reports_sizes(number):
             question = read(
@@ -399,7 +420,7 @@ class Moves:
         error unless the target can install a parcel, because a PACK cannot be undone."""
         store = self._store
         yield from self._wait_until_delivered(source, "nothing more was moved")
-        for number in (source, target):
+        for number in (source, target):  # read their state again; `need` raises if one is unusable
             try:
                 store.shards[number] = yield from store.state(self._router.routes.nodes_of(number))
             except NoAnswerError as error:
@@ -416,7 +437,8 @@ class Moves:
             yield from store.send_map(source)
         source_sizes = yield from self._read_sizes(source)
         room, totals_left, _ = yield from self._read_sizes(target)
-        if clock() < self._settled_at:  # the target's report may not include the last move yet
+        # Shortly after a move, the target's report may not include that move's disk space yet.
+        if clock() < self._settled_at:
             expected_disk = self._disk_left.get(target, room.disk)
             room = room._replace(disk=min(room.disk, expected_disk))
         return Space(source, target, self._max_size, source_sizes.room.parcel, room, totals_left)
@@ -424,8 +446,8 @@ class Moves:
     def _recheck_space(self, group: Group, space: Space) -> Steps[Space]:
         """Return the limits by which to judge the group; normally `space` itself.
 
-        A recent move distorts the room that the shards report. So if the group does not fit, wait
-        until SETTLE_S after that move, and read the limits again.
+        After a move, the shards' reports of their free space are unreliable until `_settled_at`. If
+        the group does not fit before then, wait for that time, and read the limits again.
         """
         if not space.problem(group):
             return space
@@ -454,7 +476,8 @@ class Moves:
         if packed.slots:
             yield from self._wait_until_delivered(source, "the move continues", packed.slots)
             self._on_move(Move(source, target, packed.slots, packed.size, clock() - began))
-            self._give_up_at = clock() + self._router.timeout_s
+            self._give_up_at = clock() + self._router.timeout_s  # progress renews the time limit
+            # The target reports its new free space only after a while. Use an estimate until then.
             self._settled_at = clock() + SETTLE_S
             self._disk_left[target] = max(space.room.disk - packed.size, 0)
         else:
@@ -481,7 +504,7 @@ class Moves:
         self, number: int, outcome: str, slots: int = ALL_SLOTS
     ) -> Steps[View]:
         """Wait until the shard has no parcel with any of these slots, and return its view. After a
-        timeout, the error's text ends with `outcome`."""
+        timeout, the error's text ends with `outcome`, such as "nothing more was moved"."""
         router = self._router
         router.restart(router.timeout_s)
         try:
@@ -506,6 +529,7 @@ def _take_parcel(groups: list[Group], space: Space) -> Group:
     while groups:
         load = taken.load.plus(groups[0].load)
         if load != taken.load:  # an empty group always fits
+            # Leave a margin, because the slots may grow before they are packed.
             grown_load = Load(
                 load.size + load.size // _GROWTH_DIVISOR,
                 load.objects + load.objects // _GROWTH_DIVISOR,
@@ -538,6 +562,8 @@ def _link_text(obstacle: Obstacle) -> str:
 def _problem_of(obstacle: Obstacle, space: Space) -> Problem:
     """Convert an obstacle into the problem of the one slot that it names. If the slot is neither
     linked nor too large, the problem is an old lease."""
+    # `name` is a queue or key in the slot, `other` a queue that is linked with it, and `size` the
+    # source's estimate if the slot is too large.
     reason, name, other, size = obstacle
     group = Group(1 << slot_of(name), space.source, moveroom.unmeasured(size), name)
     if reason == Reason.LINK:
