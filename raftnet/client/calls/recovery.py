@@ -1,8 +1,18 @@
 """Recovery: letting restored shards serve again, and giving up lost ones (design.md, Sharding).
 
 Both need an answer from every other shard, and restoring.py decides the owners. As in store.py, a
-command may be interrupted anywhere and run again. That module also explains the terms. A shard's
-*counters* are the numbers from which it takes message ids, deliveries and key versions.
+command may be interrupted anywhere and run again.
+
+- A *restored* shard was started from a backup, and serves nothing until it is resumed. A *lost*
+  shard is one that the operator has given up.
+- The *map* has the *list* of shards, numbered from 1, and the owner of each slot (a hash bucket of
+  names). The *master* is the shard with the master copy of the list and of the tokens.
+- A *view* is one shard's copy of the map, with its own state. Its `number` is 0 until it has
+  joined.
+- A *parcel* is the data of an unfinished move of slots.
+- A shard's *counters* are the numbers from which it takes message ids, deliveries and key versions.
+- `store.look` asks all shards for their state. `store.shards` then has those that have answered,
+  and `store.problems` the error text of each other one.
 """
 
 from collections.abc import Callable
@@ -40,8 +50,8 @@ class Recovery:
         self.losses: list[str] = []
 
     def resume(self, accepts_loss: bool) -> Steps[None]:
-        """Let the restored shards serve again. If slots have moved since a backup, this raises
-        RefusedError unless `accepts_loss`."""
+        """Let the restored shards serve again. If slots have moved since a backup, data may be
+        lost. This then raises RefusedError, unless `accepts_loss`."""
         store = self._store
         yield from store.look(self._elsewhere)
         if any(shard.view.is_restored for shard in store.shards.values()):
@@ -65,7 +75,9 @@ class Recovery:
         master = min(survivors)
         if not store.shards[master].view.number:  # it is listed, but has not joined yet
             yield from store.send_map(master)
-        yield from store.gather_tokens(master)  # before a new master can create a token
+        # If the master changes below, the new one must know all tokens before it can create one.
+        yield from store.gather_tokens(master)
+        # Raise an error if any surviving shard has failed meanwhile.
         store.need_answers(list(store.problems.keys() - {*numbers}))
         lost_entries = {
             number: store.map.shards[number - 1]._replace(cluster_id=LOST_ID, is_removed=True)
@@ -103,13 +115,14 @@ class Recovery:
             shards.encode_shards(), lambda _, payload: shards.decode_view(payload), local=address
         )
         try:
-            view = yield from store.ask(nodes, question, LOOK_S / 2)
+            view = yield from store.ask(nodes, question, limit_s=LOOK_S / 2)
         except RaftnetError as error:
             endpoint = nodes.endpoint
-            code = getattr(error, "code", None)
+            code = getattr(error, "code", None)  # only a refusal has a code
             is_refused = (
                 isinstance(error.__cause__, TokenTooNewError) or code == ErrorCode.UNAUTHENTICATED
             )
+            # A node of the shard may not know the client's token, but would accept the secret file.
             if is_refused and endpoint.credentials and not endpoint.secret_key:
                 raise refusal(
                     f"a node at {address} refuses this token, and may belong to shard "
@@ -126,6 +139,7 @@ class Recovery:
         """Raise an error unless all shards except those in `giving_up` answer, and can take part in
         the recovery."""
         store = self._store
+        # The shards in `refusing` are up, but refuse the client's credentials.
         unreachable = sorted(store.problems.keys() - store.refusing - {*giving_up})
         if unreachable:
             first = unreachable[0]
@@ -140,6 +154,7 @@ class Recovery:
         for number, shard in store.shards.items():
             if shard.view.is_restored:
                 yield from self._check_original_is_gone(number)
+            # A store with a lost shard needs the command TAKE_OVER, which older shards lack.
             if (giving_up or store.map.lost) and not shard.knows_losses:
                 raise refusal(
                     f"shard {number} has an older state version than this needs: upgrade "
@@ -153,10 +168,11 @@ class Recovery:
         must never be the same shard."""
         store = self._store
         listed = store.map.shards[number - 1]
+        # A restore gives the cluster a new id. If the list has that id, the original was replaced.
         if listed.cluster_id == store.shards[number].leader.cluster_id:
             return
         nodes = store.router.routes.home.of_other_cluster(listed.addresses)
-        nodes.pin(listed.cluster_id)
+        nodes.pin(listed.cluster_id)  # accept an answer only from the original cluster
         nodes.nobody = None  # do not report an outage
         try:
             status = yield from store.ask(
@@ -167,9 +183,9 @@ class Recovery:
                     Kind.STATUS_REPLY,
                     lambda _, body: requests.decode_status(body),
                 ),
-                LOOK_S / 2,
+                limit_s=LOOK_S / 2,
             )
-        except RaftnetError:
+        except RaftnetError:  # the original is gone
             return
         raise refusal(
             f"the original shard {number} is still running at {status.address}: stop all "
@@ -177,7 +193,11 @@ class Recovery:
         )
 
     def _number_by_clock(self) -> int:
-        """Return the number to which the counters jump, as they do in a restore."""
+        """Return the number to which the counters jump after the loss of a shard.
+
+        The lost shard's counters are unknown. So the number is derived from the current time, and
+        grows faster than counters normally do. Raises RefusedError if the date is implausible.
+        """
         number = counters.number_at(self._now())
         if number is None:
             raise refusal(
@@ -189,8 +209,8 @@ class Recovery:
     # --- new owners
 
     def _assign_owners(self, accepts_loss: bool) -> Steps[None]:
-        """Give every slot an owner, starting from the last `look`. Try again if a shard changes
-        meanwhile."""
+        """Give every slot an owner among the shards that answered the last `store.look`. If a
+        shard's map or parcel changes meanwhile (_Overtaken), try again, ROUNDS times at most."""
         store = self._store
         if store.map.lost:
             yield from self._look_at_removed()
@@ -204,18 +224,22 @@ class Recovery:
         )
 
     def _look_at_removed(self) -> Steps[None]:
-        """Add the removed shards that still answer to `store.shards`, because they could install a
-        parcel of a lost shard."""
+        """Add the removed shards that are still running to `store.shards`.
+
+        A lost shard could still send such a shard a parcel. So they too must be told of the loss.
+        """
         store = self._store
         for number, listed in enumerate(store.map.shards, 1):
             if not listed.is_lost and number not in store.shards:
                 with suppress(NoAnswerError, RefusedError):
                     shard = yield from store.look_at(number)
+                    # Skip a shard that has never joined, or is too old to know about lost shards.
                     if shard.view.number and shard.knows_losses:
                         store.shards[number] = shard
 
     def _read_views(self) -> Steps[dict[int, View]]:
-        """Read the views of all shards again."""
+        """Read the views of all shards in `store.shards` again, and return them by shard number.
+        Raises RefusedError if they show that a shard was added meanwhile."""
         store = self._store
         for number, shard in list(store.shards.items()):
             view = yield from store.view(shard.nodes)
@@ -230,14 +254,16 @@ class Recovery:
         a shard changes meanwhile."""
         store = self._store
         if store.map.lost:
-            for number in list(store.shards):  # from now on they refuse the lost shards
+            # Tell the shards which ones are lost, so that they refuse those from now on.
+            for number in list(store.shards):
                 yield from store.send_map(number)
         # Two equal readings show that no move is in progress.
         earlier_views = yield from self._read_views()
         views = yield from self._read_views()
-        newest = store.map
+        newest = store.map  # merged from all these views
         if restoring.differ(earlier_views, views):
             raise _Overtaken
+        # After a loss, all shards must have the same list of shards.
         if newest.lost and any(view.map.shards != newest.shards for view in views.values()):
             raise _Overtaken
         restored = [number for number, view in views.items() if view.is_restored]
@@ -256,7 +282,11 @@ class Recovery:
             yield from store.give_map(number, maps[number], resumes=True)
 
     def _take_over(self, views: dict[int, View], maps: dict[int, ShardMap]) -> Steps[None]:
-        """Raise the counters of all shards, and give each shard its new slots from `maps`."""
+        """Give each shard its new slots from `maps`, after the loss of a shard.
+
+        The counters of all shards jump ahead too, so that they repeat none of the lost shard's ids.
+        `views` and `maps` are by shard number.
+        """
         highest = 0
         for number, view in views.items():  # an empty TAKE_OVER only reads the counters
             shard_highest = yield from self._send_take_over(
@@ -264,22 +294,25 @@ class Recovery:
             )
             highest = max(highest, shard_highest)
         counter = self._number_by_clock()
-        if counter < highest:
+        if counter < highest:  # the clock is of no use, so skip one day's worth of numbers
             counter = highest + counters.NUMBERS_PER_DAY
             self.losses.append(_CLOCK_BEHIND)
 
         for number, view in views.items():
             new_map = maps[number]
-            parcel_entry = 0  # identifies the parcel that the shard takes back, if there is one
+            # A shard takes back a parcel that it was sending to a lost shard. The parcel is
+            # identified by the index of the log entry that packed it.
+            returned_parcel_index = 0  # none
             if view.parcel and view.parcel.target in new_map.lost:
-                parcel_entry = view.parcel.entry
-            gained_rows = tuple(
+                returned_parcel_index = view.parcel.entry
+            # The slots that the shard gains, each with its epoch, the version of its ownership.
+            gained_slots = tuple(
                 (slot, new_map.epochs[slot])
                 for slot, old_owner in enumerate(view.map.owners)
                 if old_owner != number and new_map.owners[slot] == number
             )
             yield from self._send_take_over(
-                number, Takeover(counter, parcel_entry, view.map, gained_rows)
+                number, Takeover(counter, returned_parcel_index, view.map, gained_slots)
             )
         yield from self._read_views()
 

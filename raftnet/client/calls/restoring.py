@@ -1,12 +1,18 @@
 """Deciding who owns each slot after shards were restored or lost (design.md, Sharding).
 
-A slot belongs to the first of: the shard that was not restored and claims it; the target of a
-parcel that can still be installed; the shard with the newest copy, in a backup or in a parcel for a
-lost shard; a shard where it starts empty. The same views always give the same owners.
+- A *slot* is a hash bucket of names. A map has one *row* for each slot: (slot, owner, epoch). The
+  *epoch* rises by one with each move, so the row with the higher epoch is the newer one.
+- A *view* is what one shard knows about the store, including its own map.
+- A *parcel* is the data of an unfinished move. Its *label* has the source, the target, and the new
+  epoch of each slot. The move ends when the target *installs* the parcel.
+- A *restored* shard was started from a backup. A *lost* shard was given up by the operator.
 
-A *view* is what one shard knows about the store, and a *parcel* is the data of an unfinished move.
-A map has one *row* for each slot: (slot, owner, epoch). The *epoch* rises with each move, so the
-row with the higher epoch is the newer one.
+The same views always give the same owners. A slot belongs to the first of these that exists:
+
+1. a shard that was not restored, and still serves the slot;
+2. the target of a parcel that can still be installed;
+3. the shard with the newest copy, in a backup or in a parcel for a lost shard;
+4. a shard on which the slot starts empty.
 """
 
 from collections import defaultdict
@@ -49,19 +55,19 @@ def plan(views: dict[int, View], newest: ShardMap) -> tuple[dict[int, ShardMap],
     """Return the new map of each shard, and a text for each kind of loss. `views` has each shard's
     view by its number, and `newest` is the merge of all their maps."""
     restored = [number for number, view in sorted(views.items()) if view.is_restored]
-    # The heirs get the slots of which no copy is left.
+    # The heirs are the shards that get the slots of which no copy is left.
     if newest.lost:
         heirs = [number for number in sorted(views) if not newest.shards[number - 1].is_removed]
     else:
         heirs = restored[:1]
-    in_transit = _slots_in_transit(views, newest)
+    in_transit = _slots_in_transit(views, newest)  # the source shard of each such slot
     copies = _copies(views, newest.lost)
     rows: dict[int, list[tuple[int, int, int]]] = {number: [] for number in views}
     # The slots of each kind of loss, by a text that has {} in their place.
     losses: defaultdict[str, list[int]] = defaultdict(list)
 
     for slot in range(SLOTS):
-        best = max(copies[slot], default=None)
+        best = max(copies[slot], default=None)  # a copy that is being served, or else the newest
         owner = newest.owners[slot]
         epoch = newest.epochs[slot]
         if best and best.is_served:
@@ -75,7 +81,7 @@ def plan(views: dict[int, View], newest: ShardMap) -> tuple[dict[int, ShardMap],
             loss = _describe_loss(owner, best, epoch)
             if loss:
                 losses[loss].append(slot)
-            epoch += _EPOCH_STEP
+            epoch += _EPOCH_STEP  # so that the new row wins over any that a client may have seen
 
         for number, view in views.items():
             # A parcel's target keeps the row from before the move, until it installs the parcel.
@@ -94,8 +100,11 @@ def plan(views: dict[int, View], newest: ShardMap) -> tuple[dict[int, ShardMap],
 
 
 def _describe_loss(owner: int, best: _Copy | None, newest_epoch: int) -> str:
-    """Return what is lost if `owner` continues with the best copy of a slot, or "" if nothing is.
-    The text has {} in the place of the slots."""
+    """Return what is lost if `owner` continues with the copy `best` of a slot, or "" if nothing is.
+
+    `best` is None if no copy is left. A copy from before the slot's last move has an epoch below
+    `newest_epoch`. The text has {} where the caller inserts the slots.
+    """
     if not best:
         return f"shard {owner} starts empty in {{}}"
     if best.is_in_parcel:
@@ -128,8 +137,8 @@ def _slots_in_transit(views: dict[int, View], newest: ShardMap) -> dict[int, int
 
 
 def _copies(views: dict[int, View], lost: set[int]) -> list[list[_Copy]]:
-    """Return the copies of each slot: on the shards that claim it, and in parcels for lost
-    shards."""
+    """Return a list of the remaining copies of each slot's data. A shard has a copy if its own map
+    names it as the owner, or if the slot is in its parcel for a lost shard."""
     copies: list[list[_Copy]] = [[] for _ in range(SLOTS)]
     for number, view in views.items():
         for slot, owner in enumerate(view.map.owners):

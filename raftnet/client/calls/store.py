@@ -3,9 +3,14 @@
 There is no controller. Every step can be repeated, and none is harmful if it arrives late, so a
 command may be interrupted anywhere and run again.
 
+- A *store* consists of several clusters, its *shards*. They are numbered from 1.
 - The *map* consists of the *list* of shards, and of one *row* for each slot, which names its owner.
+  A *slot* is a hash bucket of names. A shard's *entry* in the list has its cluster id and
+  addresses.
 - A *view* is what one cluster knows about the store. Its `number` is 0 if the cluster is not a
-  shard.
+  shard. A cluster that is already listed *joins* when it first gets the map.
+- To *look* is to ask all shards for their state. To *sync* is to send them the newest map and
+  tokens.
 - The *master* (`map.first`) is the shard that has the master copy of the list and of the tokens.
 - The *home* is the cluster of the client's first address.
 - A *lost* shard was given up with `shards remove --accept-loss`. A *restored* shard was started
@@ -30,8 +35,7 @@ LOOK_S = 4.0  # the time limit for each shard that a command can do without; a f
 NOT_SHARDED = "this cluster is not sharded: add a second cluster with `raftnet shards add ADDRESS`"
 ROUNDS = 5  # the attempts at a change that another command may overtake
 _TOKENS_AT_ONCE = 1_000
-# The bits of the list's version that one master counts up. A new master increments the bits above
-# them, so that it begins above every version of a lost master.
+# The bits of the list's version that one master counts up. A new master increments the bits above.
 _MASTER_VERSION_BITS = (1 << 32) - 1
 _NEW_CLUSTER = "start a new cluster with empty data directories"
 
@@ -50,8 +54,9 @@ class ShardState(NamedTuple):
 
     @property
     def knows_losses(self) -> bool:
-        """Whether all of its nodes can serve in a store that has lost a shard."""
-        return self.leader.state_version >= Operation.TAKE_OVER.row.since
+        """Whether the shard supports TAKE_OVER, the command that reassigns a lost shard's slots."""
+        version_needed = Operation.TAKE_OVER.row.since
+        return self.leader.state_version >= version_needed
 
 
 def entry_of(leader: NodeStatus) -> Shard:
@@ -76,7 +81,7 @@ class Store:
     """One command's knowledge of the store.
 
     `shards` has the state of each shard that has answered, by its number. `problems` says why a
-    shard is not among them. `refusing` has the numbers of those missing shards that are up, skip
+    shard is not among them. `refusing` has the numbers of those missing shards that are up, but
     refuse the command's credentials.
     """
 
@@ -93,7 +98,8 @@ class Store:
         return self.router.routes.map or ShardMap()
 
     def ask(self, nodes: Nodes, request: Any, limit_s: float | None = None) -> Steps[Any]:
-        """Send one request to a shard, with a new time limit."""
+        """Send one request to the shard `nodes`, and return its result. The request gets the
+        client's whole time limit, but at most `limit_s`."""
         self.router.restart(self.router.timeout_s)
         return (yield self.router.at(nodes, request, limit_s))
 
@@ -103,7 +109,8 @@ class Store:
         return needing_version_4(self.router.find_map(), "sharding requires")
 
     def view(self, nodes: Nodes, limit_s: float | None = None, learns: bool = True) -> Steps[View]:
-        """Read a cluster's view, with a new time limit."""
+        """Read a cluster's view, within the client's time limit or a shorter `limit_s`. If
+        `learns`, merge its map into the client's map."""
         self.router.restart(self.router.timeout_s)
         return needing_version_4(self.router.view(nodes, limit_s, learns), "sharding requires")
 
@@ -134,7 +141,8 @@ class Store:
         """Ask all shards for their state, and fill `shards`, `problems` and `refusing` again.
 
         `elsewhere` are addresses of shards that the list may not have. The shards in `without` are
-        not asked. An unsharded cluster is refused if `needs_shards`, and else counts as shard 1.
+        not asked. If the cluster is not sharded, raise RefusedError if `needs_shards`, and
+        otherwise treat it as shard 1.
         """
         routes = self.router.routes
         self.shards = {}
@@ -143,7 +151,8 @@ class Store:
         yield from self.find_map()
         try:
             if routes.home.shard not in {*without, *self.map.lost}:
-                limit_s = None  # without a map, the command cannot do without the home
+                # If other shards are known, do not wait long for the home.
+                limit_s = None
                 if routes.map:
                     limit_s = LOOK_S
                 home = yield from self.state(routes.home, limit_s)
@@ -176,6 +185,7 @@ class Store:
             except (NoAnswerError, RefusedError) as error:
                 self.leave_out(number, error)
         self._refuse_strays()
+        # A newer map may have shown that a shard that did not answer is removed or lost.
         self.problems = {
             number: problem
             for number, problem in self.problems.items()
@@ -198,6 +208,7 @@ class Store:
 
     def leave_out(self, number: int, error: NoAnswerError | RefusedError) -> None:
         """Record that a shard has failed, so that the rest of the command does without it."""
+        # A timeout has a short `problem`, such as "no leader".
         self.problems[number] = getattr(error, "problem", "") or str(error)
         self.shards.pop(number, None)
         if isinstance(error, RefusedError) and error.code in (
@@ -221,7 +232,8 @@ class Store:
                 )
 
     def need_answers(self, numbers: Iterable[int]) -> None:
-        """Raise an error unless these shards have answered."""
+        """Raise an error if any of these shards is lost, has refused the command's credentials, or
+        has not answered."""
         self._refuse_strays()
         for number in numbers:
             if number in self.map.lost:
@@ -242,9 +254,10 @@ class Store:
         for number in numbers:
             self.need_answers([number])
             view = self.shards[number].view
-            if view.is_restored or not view.number:
+            has_joined = view.number != 0
+            if view.is_restored or not has_joined:
                 state = "has not joined yet"
-                if view.number:
+                if has_joined:
                     state = "was restored"
                 raise refusal(f"shard {number} {state}: run `raftnet shards sync` first")
 
@@ -280,8 +293,11 @@ class Store:
         return self.unsynced()
 
     def sync(self) -> Steps[None]:
-        """Give the shards of the last `look` the newest list, rows and tokens. Without the master,
-        only the map is sent."""
+        """Send the newest map and tokens to the shards that answered the last `look`.
+
+        First the master's list gets each shard's current addresses. If the master is unavailable,
+        the list and the tokens stay as they are, and only the map is sent.
+        """
         master = self.map.first
         if master in self._serving():
             entries = {number: self.shards[number].entry for number in self._serving()}
@@ -301,8 +317,8 @@ class Store:
         return sorted(number for number, shard in self.shards.items() if not shard.view.is_restored)
 
     def _for_each(self, update: Callable[[int], Steps[None]], skip: int = 0) -> Steps[None]:
-        """Run `update(number)` for each serving shard except `skip`, and leave out the shards that
-        fail."""
+        """Run `update(number)` for each shard that has answered and is not restored, except `skip`.
+        A shard that fails is recorded in `problems`, and the others are still updated."""
         for number in self._serving():
             try:
                 if number != skip:
@@ -321,11 +337,12 @@ class Store:
         """Put these entries, by shard number, into the master copy of the list of shards.
 
         If the entries mark the master as lost, the master copy moves to another shard. A removed
-        shard stays removed, and a lost one stays lost.
+        shard stays removed, and a lost one stays lost. Another command may change the list at the
+        same time, so the change is proposed until the list shows it, ROUNDS times at most.
         """
         for _ in range(ROUNDS):
             new_list = self._list_with(entries)
-            master = self.map._replace(shards=new_list).first
+            master = self.map._replace(shards=new_list).first  # the master after the change
             if master != self.map.first and not new_list[self.map.first - 1].is_lost:
                 raise refusal(
                     f"shard {self.map.first} now has the master copy of the list of "
@@ -340,7 +357,8 @@ class Store:
         raise refusal("other commands keep changing the list of shards: run this one again")
 
     def _list_with(self, entries: dict[int, Shard]) -> tuple[Shard, ...]:
-        """Return the list of shards with these entries."""
+        """Return the list of shards with these entries, by shard number, in the place of the old
+        ones. The entry of a lost shard does not change, and a removed shard stays removed."""
         listed = list(self.map.shards)
         for number, entry in entries.items():
             old = listed[number - 1]
@@ -355,22 +373,29 @@ class Store:
         if master == old.first:
             version = old.version + 1
         else:
+            # A new master continues at the next multiple of 2**32. That is above any version that
+            # the lost master may have used, even one that this command has not seen.
             version = (old.version | _MASTER_VERSION_BITS) + 1
         new = old._replace(shards=listed, version=version)
         if not old.shards:  # the first list creates the store
             new = new._replace(store_id=self.shards[master].leader.cluster_id)
-        if new.first == master:  # otherwise the list has just changed
+        # If the list names another master, another command has just changed it. Then send nothing.
+        if new.first == master:
             yield from self.give_map(master, new)
 
     def send_map(self, number: int) -> Steps[None]:
         """Give a shard the newest map, unless that would change nothing there."""
         view = self.shards[number].view
-        if not view.number or view.map.merged(self.map, number) != view.map:
+        has_joined = view.number != 0
+        if not has_joined or view.map.merged(self.map, number) != view.map:
             yield from self.give_map(number, self.map)
 
     def give_map(self, number: int, shard_map: ShardMap, resumes: bool = False) -> Steps[None]:
-        """Send a shard this map, and read its view again. With `resumes`, a restored shard takes
-        the rows as they are, and serves again."""
+        """Send a shard this map, and read its view again.
+
+        Normally the shard merges the map into its own. With `resumes`, a restored shard adopts the
+        slots' owners exactly as the map has them, and serves requests again.
+        """
         shard = self.shards[number]
         yield from self.ask(
             shard.nodes,
@@ -382,17 +407,22 @@ class Store:
     # --- tokens
 
     def gather_tokens(self, master: int) -> Steps[None]:
-        """Give the master the tokens and revocations that only other shards know. That happens if
-        it was restored, was down during a revocation, or takes over from a lost shard."""
+        """Give the master the tokens and revocations that only other shards know.
+
+        The master can lack some if it was restored from a backup, was down during a revocation, or
+        takes over from a lost master.
+        """
 
         def gather(number: int) -> Steps[None]:
-            if self.shards[number].view.number:  # a cluster that has not joined has its own tokens
+            # Skip a cluster that has not joined yet, because its tokens are not the store's.
+            if self.shards[number].view.number:
                 yield from self._merge_tokens(self.shards[number].nodes, self.shards[master].nodes)
 
         return self._for_each(gather, skip=master)
 
     def revoke_elsewhere(self, name: str) -> Steps[None]:
-        """Delete a token on all shards of the last `look` but the master."""
+        """Delete the token `name` on the shards that answered the last `look`, except the
+        master."""
 
         def revoke(number: int) -> Steps[None]:
             nodes = self.shards[number].nodes
@@ -406,10 +436,12 @@ class Store:
     def _merge_tokens(self, source: Nodes, target: Nodes) -> Steps[None]:
         """Give the target the source's new tokens and its revocations.
 
-        Each token has a serial number, and a shard's `token_serial` is the highest that it has
-        seen. So if a shard lacks a token with a serial up to that, the token was revoked.
+        Tokens have ascending serial numbers, and a shard's `token_serial` is the highest that it
+        has seen. Suppose that this is 9 on the source, which lacks the target's token 7. Then the
+        source has seen that token, so it must have been revoked.
         """
-        for _ in range(ROUNDS):  # an older sync may add a token meanwhile
+        # Repeat until nothing is left to copy, because a slower sync may add a token meanwhile.
+        for _ in range(ROUNDS):
             target_view = yield from self.view(target)
             target_rows = yield from self._read_tokens(target)
             source_view = yield from self.view(source)
@@ -430,6 +462,7 @@ class Store:
             if not revoked and target_serial >= source_serial:
                 return
 
+            # Only the last batch sets the serial, when the target has all tokens up to it.
             while len(new_rows) > _TOKENS_AT_ONCE:
                 batch = new_rows[:_TOKENS_AT_ONCE]
                 yield from self._copy_tokens(target, serial=0, revoked=revoked, rows=batch)
@@ -440,8 +473,11 @@ class Store:
     def _copy_tokens(
         self, nodes: Nodes, serial: int, revoked: list[int], rows: list[TokenRow]
     ) -> Steps[None]:
-        """Send a TOKEN_COPY, which deletes the tokens with the ids `revoked` and adds `rows`. It
-        then raises the shard's token counter to `serial`; 0 raises it no further."""
+        """Send a TOKEN_COPY, which deletes the tokens with the ids `revoked` and adds `rows`.
+
+        The shard then counts all serial numbers of tokens up to `serial` as seen. Pass 0 to claim
+        no further ones.
+        """
         return self.ask(
             nodes, Command(tokens.encode_token_copy(serial, revoked, rows), lambda *_: None)
         )
@@ -469,7 +505,7 @@ class Store:
         master = self.map.first
         if self.map.shards:
             self.need([master])
-        new = yield from self._candidate(addresses, self.shards[master])
+        new = yield from self._candidate(addresses, self.shards[master])  # checks that it may join
         for _ in range(ROUNDS):  # propose a list with the new cluster until the map has it
             # An unsharded cluster has no list yet, and becomes shard 1.
             listed = self.map.shards or (self.shards[1].entry,)
@@ -499,7 +535,8 @@ class Store:
             raise refusal(
                 f"{addresses[0]} is shard {view.number} of another store: " + _NEW_CLUSTER
             )
-        # A shard that the list lacks may have been added by a master that was then lost.
+        # The cluster may have a shard number that is not in the list. If a shard was lost, that may
+        # have been the master that added the cluster.
         is_unlisted = view.number > len(self.map.shards) > 0
         if view.number in self.map.lost or (is_unlisted and self.map.lost):
             raise refusal(

@@ -1,7 +1,11 @@
-"""Operations on tokens. The cluster stores only a token's ID; the client derives the token.
+"""Operations on access tokens.
 
-In a sharded store, one shard has the master copy of the tokens, and a sync (store.py) passes its
-changes on to the other shards.
+The cluster stores a token's name, ID and rights, but not the token itself. The client derives that
+from the name, the ID and the cluster's secret file. A token's *URL* has the token and the addresses
+of some nodes.
+
+In a sharded store, one shard, the *master* (`map.first`), has the master copy of the tokens. A
+*sync* passes its changes on to the other shards. `routes.map` is None for an unsharded cluster.
 """
 
 from typing import TYPE_CHECKING, Any
@@ -41,7 +45,11 @@ if TYPE_CHECKING:
 
 
 def rights() -> Question[Grant]:
-    """Return the rights of a connection on which a node has just answered."""
+    """Return the rights of the client's credentials.
+
+    The client learns them when it connects. The STATUS only makes it connect, and its reply is
+    ignored.
+    """
     return Question(
         Kind.STATUS, b"", Kind.STATUS_REPLY, lambda caller, _: caller.client_state.nodes.grant
     )
@@ -95,7 +103,8 @@ def create(
             Command(
                 tokens.encode_token_put(name, token_role, prefix_bytes, expires_ms, random),
                 lambda _, payload: tokens.decode_token_put_result(payload),
-                # A resumed call has another time and random number, so these are left out.
+                # A call that resumes this one is matched with it by `marked`. That call has another
+                # time and random number, so `marked` depends on neither.
                 marked=tokens.encode_token_put(name, token_role, prefix_bytes, life_ms, 0),
             )
         )
@@ -112,7 +121,7 @@ def create(
         _raise_if_unsynced(
             unsynced, f"the token {name} was created, and `token url {name}` prints its URL"
         )
-        addresses = yield from _addresses(router)
+        addresses = yield from _addresses(router)  # the sync may have updated them
     return format_url(addresses, secret.credential(name, token_id))
 
 
@@ -160,16 +169,17 @@ def revoke(router: Router, name: str) -> Steps[bool]:
     delete = Command(tokens.encode_token_delete(name), lambda status, _: status == Status.OK)
     if store is None:
         return (yield from _send(delete))
-    yield from store.look()
+    yield from store.look()  # afterwards `store.problems` has the shards that have not answered
     master = store.map.first
     credentials = router.routes.home.endpoint.credentials
+    # Whether this client is revoking the token that it uses itself. A token begins with its name.
     is_own = any(read_token(credential.token)[0] == name for credential in credentials)
-    # A sync cannot pass the change on if the master is down, or once this client has revoked its
-    # own token there. In these cases the other shards come first.
+    # Normally the master deletes the token, and a sync passes that on. A sync is impossible if the
+    # master is down, or no longer accepts this client. Then delete it on the other shards first.
     if is_own or master in store.problems:
         yield from store.revoke_elsewhere(name)
     try:
-        existed = yield delete
+        existed = yield delete  # this goes to the master
     except NoAnswerError as error:
         if master not in store.problems or not store.shards:
             raise
@@ -188,6 +198,7 @@ def revoke(router: Router, name: str) -> Steps[bool]:
 
 
 def _store_if_sharded(router: Router) -> Steps[Store | None]:
+    """Return a Store, which can update all shards, or None if the cluster is not sharded."""
     yield from _send(router.find_map())
     if router.routes.map:
         return Store(router)
@@ -203,7 +214,7 @@ def _raise_if_unsynced(unsynced: list[str], done: str) -> None:
 
 def _check(name: str, role: Role = Role.WRITE, prefix: bytes = b"") -> None:
     """Raise MalformedError unless a token may have this name, role and prefix."""
-    checked_name = ""  # invalid, like a name of another type
+    checked_name = ""  # a name that is not a string gets the same error as an empty one
     if isinstance(name, str):
         checked_name = name
     broken_rule = tokens.why_invalid(checked_name, role, prefix)
@@ -221,8 +232,11 @@ def _secret_of(endpoint: Endpoint) -> "Secret":
         )
     from raftnet.security.secret import Secret  # importing hashlib is slow
 
+    # The arguments are the file's path, the pin of the nodes' certificate, and the key.
     return Secret("", endpoint.credentials[0].pin, endpoint.secret_key)
 
 
 def _send(request: Request | Steps[Any]) -> Steps[Any]:
+    """Run a request, and return its result. If the cluster is too old for tokens, the error says
+    so."""
     return needing_version_4(request, "tokens require")
