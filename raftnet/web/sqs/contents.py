@@ -1,4 +1,8 @@
-"""The rules for message bodies and message attributes, their JSON form, and their MD5 digests."""
+"""The rules for message bodies and message attributes, their JSON form, and their MD5 digests.
+
+The cluster stores a message as plain bytes. A message's attributes are put into those bytes,
+before its body, in an *envelope* (wire/envelope.py).
+"""
 
 import base64
 import hashlib
@@ -13,13 +17,13 @@ from raftnet.wire.envelope import ATTRIBUTES_MAX, Attribute, encode_attributes
 
 TRACE_HEADER = "AWSTraceHeader"
 _TRACE_HEADER_LENGTH_MAX = 8 * 1024  # it does not count towards the size of its message
-_FORBIDDEN = re.compile("[\0-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]").search
+_find_forbidden_character = re.compile("[\0-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]").search
 # SDKs agree on the order of names, which their digests depend on, only below U+D800.
-_NAME = re.compile(
+_is_attribute_name = re.compile(
     r"(?=[\0-\ud7ff]{1,256}\Z)(?!aws\.|amazon\.)[\w-]+(\.[\w-]+)*", re.IGNORECASE
 ).fullmatch
-_TYPE = re.compile(r"(?=.{1,256}\Z)(String|Number|Binary)(\..+)?").fullmatch
-_NUMBER = re.compile(
+_is_data_type = re.compile(r"(?=.{1,256}\Z)(String|Number|Binary)(\..+)?").fullmatch
+_match_number = re.compile(
     r"(?=.{1,256}\Z)[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]{1,4})?"
 ).fullmatch
 # The limits of a Number attribute: its significant digits, and its magnitude.
@@ -33,7 +37,7 @@ def checked_text(text: str, subject: str, code: str = "InvalidParameterValue") -
 
     `subject` names the text in the error, and `code` is the error's code.
     """
-    match = _FORBIDDEN(text)
+    match = _find_forbidden_character(text)
     if match:
         raise SqsError(
             code,
@@ -49,7 +53,7 @@ def as_text(body: bytes) -> str | None:
         text = body.decode()
     except UnicodeDecodeError:
         return None
-    if not text or _FORBIDDEN(text):
+    if not text or _find_forbidden_character(text):
         return None
     return text
 
@@ -60,7 +64,7 @@ def read_attributes(message: Fields) -> dict[str, Attribute]:
     if len(given) > ATTRIBUTES_MAX:
         raise invalid(f"a message can have at most {ATTRIBUTES_MAX} attributes, not {len(given)}")
     for name in given:
-        if not _NAME(name):
+        if not _is_attribute_name(name):
             raise invalid(
                 f"the attribute name {shown(name)} must have 1 to 256 letters, "
                 "digits, hyphens, underscores and single inner dots, and must not start "
@@ -70,17 +74,18 @@ def read_attributes(message: Fields) -> dict[str, Attribute]:
 
 
 def as_stored(attributes: Mapping[str, Attribute]) -> dict[str, Attribute]:
-    """Return the attributes with percent-encoded names, because an envelope has only ASCII ones."""
+    """Return the attributes with percent-encoded names, because an envelope allows only ASCII."""
     return {quote(name): attribute for name, attribute in attributes.items()}
 
 
 def as_sent(attributes: Mapping[str, Attribute]) -> dict[str, Attribute]:
-    """Return the attributes of an envelope with the names that they were sent with."""
+    """Return an envelope's attributes with their original names, undoing the percent-encoding."""
     decoded = {}
     for name, attribute in attributes.items():
         if "%" in name:
             unquoted = unquote(name)
-            if _NAME(unquoted):  # any client can enqueue an envelope, with any names
+            # A non-SQS client may have written any name. Decode it only if SQS allows the result.
+            if _is_attribute_name(unquoted):
                 name = unquoted
         decoded[name] = attribute
     return decoded
@@ -119,7 +124,7 @@ def _read_attribute(name: str, fields: Fields) -> Attribute:
     """Check the JSON form of a message attribute, and return the attribute. Raises SqsError."""
     subject = f"the attribute {name}"
     data_type = checked_text(fields.optional("DataType", str) or "", subject)
-    if not _TYPE(data_type):
+    if not _is_data_type(data_type):
         raise invalid(
             f"the DataType of {subject} must be String, Number or Binary, optionally "
             f"with a dot and a label, not {shown(data_type)}"
@@ -154,7 +159,7 @@ def _read_attribute(name: str, fields: Fields) -> Attribute:
 
 def _is_number(text: str) -> bool:
     """Return whether the text is a number within the limits of a Number attribute."""
-    match = _NUMBER(text)
+    match = _match_number(text)
     if match is None:
         return False
     significant_digits = match[1].replace(".", "").strip("0")  # match[1] has no sign or exponent

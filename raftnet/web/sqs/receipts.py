@@ -1,9 +1,14 @@
 """DeleteMessage, ChangeMessageVisibility, and their batches. A receipt handle is ID:DELIVERY.
 
-On a standard queue, a receipt works until its message is delivered again, even if its lease has
-expired. Only the command SETTLE accepts such a *late* receipt; to ACK and EXTEND it is *stale*.
-Most receipts are on time, so the ordinary command is sent first, and a SETTLE only for the receipts
-that this finds stale.
+A received message has a *lease*, which is SQS's visibility timeout. raftnet's commands ACK, EXTEND
+and NACK delete the message, extend its lease, and return it to the queue. They report a receipt
+whose lease has ended as *stale*.
+
+On a standard queue of SQS, however, a receipt works until its message is delivered again. The
+command SETTLE can do all three things, and accepts such a *late* receipt. Most receipts are on
+time, so the ordinary command is sent first, and a SETTLE only for the receipts that were stale.
+
+An *entry* has the fields for one message of a batch. A single request is one entry with the Id "".
 """
 
 from collections import defaultdict
@@ -64,9 +69,11 @@ async def _delete(call: Call, entries: dict[str, Fields]) -> _Outcomes:
             receipts[entry_id] = _read_receipt(entry)
         except SqsError as error:
             outcomes[entry_id] = error
+    # `joined.ack` sends an ACK, which concurrent requests may share.
     stale = await _send_and_find_stale(call.service.joined.ack, receipts)
     if not is_fifo(name):
-        await _send_and_find_stale(_settler(call, name, lease_ms=None), stale)
+        # Acknowledge late receipts with a SETTLE. Those that are still stale are ignored.
+        await _send_and_find_stale(_settle_sender(call, name, lease_ms=None), stale)
         return outcomes
     for entry_id, (message_id, _) in stale.items():
         if await _message_remains(call, name, message_id):
@@ -89,7 +96,7 @@ async def _send_and_find_stale(send: _Send, receipts: dict[str, _Receipt]) -> di
     }
 
 
-def _settler(call: Call, name: str, lease_ms: int | None) -> _Send:
+def _settle_sender(call: Call, name: str, lease_ms: int | None) -> _Send:
     """Return a function that sends a SETTLE for receipts of the queue `name`.
 
     A `lease_ms` of None acknowledges the messages, 0 returns them, and more extends their leases.
@@ -103,8 +110,8 @@ def _settler(call: Call, name: str, lease_ms: int | None) -> _Send:
 async def _message_remains(call: Call, name: str, message_id: int) -> bool:
     """Return whether a message is still in its queue or has become a dead letter.
 
-    Otherwise its receipt is stale because the message was deleted, perhaps by an earlier attempt of
-    this call.
+    This is asked about a stale receipt. False means that the message has been deleted, perhaps by
+    an earlier attempt of the same call, so the stale receipt is no error.
     """
     queue = call.client.queue(name)
     if await _holds(queue, message_id):
@@ -118,7 +125,7 @@ async def _message_remains(call: Call, name: str, message_id: int) -> bool:
 
 async def _holds(queue: AsyncQueue, message_id: int) -> bool:
     """Return whether the queue holds the message with this id."""
-    _, messages = await queue.inspect(1, id=message_id, preview=1)
+    _, messages = await queue.inspect(1, id=message_id, preview=1)  # reads 1 byte of the body
     return bool(messages)
 
 
@@ -135,14 +142,15 @@ async def _change_visibility(call: Call, entries: dict[str, Fields]) -> _Outcome
         except SqsError as error:
             outcomes[entry_id] = error
     for timeout_s, receipts in by_timeout.items():
-        send_settle = _settler(call, name, lease_ms=1000 * timeout_s)
+        send_settle = _settle_sender(call, name, lease_ms=1000 * timeout_s)
         if timeout_s:
             send_extend = partial(call.client.extend, lease_s=timeout_s)
             stale = await _send_and_find_stale(send_extend, receipts)
             stale = await _send_and_find_stale(send_settle, stale)
         else:
-            # A NACK would end the receipt, so SETTLE is tried first. The NACK is only for an older
-            # cluster, or for a request with another queue's URL.
+            # A timeout of 0 returns the messages. SETTLE comes first here, because it keeps the
+            # receipt valid, and a NACK does not. The NACK is for the cases in which SETTLE fails:
+            # the cluster is too old for it, or the URL names another queue than the message's.
             send_nack = partial(call.client.nack, delay_s=0.0, reason=_REASON)
             stale = await _send_and_find_stale(send_settle, receipts)
             stale = await _send_and_find_stale(send_nack, stale)

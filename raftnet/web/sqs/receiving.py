@@ -1,4 +1,10 @@
-"""ReceiveMessage: a lease, whose messages go back to the queue if the answer does not arrive."""
+"""ReceiveMessage: leases messages, and returns them to the queue if the answer does not arrive.
+
+A *lease* is SQS's visibility timeout. An *attempt* is one HTTP request, and an SDK may make several
+for one call. A `Receive` is the state that those attempts share, above all the leased messages
+(repeats.py). A message's *past* has its delivery history and, if it is a dead letter, its
+*origin*: the queue that it came from. An older cluster reports no past.
+"""
 
 import asyncio
 import base64
@@ -40,7 +46,7 @@ async def receive_message(call: Call) -> Object:
     count = fields.number("MaxNumberOfMessages", 1, ENTRIES_MAX, default=1)
     default_visibility_s = record.number("VisibilityTimeout")
     visibility_s = fields.number("VisibilityTimeout", 0, VISIBILITY_S_MAX, default_visibility_s)
-    lease_s = max(_LEASE_S_MIN, visibility_s)
+    lease_s = max(_LEASE_S_MIN, visibility_s)  # a lease cannot have the length 0
     default_wait_s = record.number("ReceiveMessageWaitTimeSeconds")
     wait_s = min(_WAIT_S_MAX, fields.number("WaitTimeSeconds", 0, WAIT_S_MAX, default_wait_s))
     system_names = {*fields.texts("AttributeNames"), *fields.texts("MessageSystemAttributeNames")}
@@ -49,27 +55,29 @@ async def receive_message(call: Call) -> Object:
     attempt_id = ""
     if is_fifo(name):
         attempt_id = fields.identifier("ReceiveRequestAttemptId")
-    shared_id = attempt_id or call.invocation_id  # the same in all attempts of this call
+    # All attempts of a call have the same id: one from the program, or else one from its SDK.
+    shared_id = attempt_id or call.invocation_id
     repeat_key = None
     if shared_id:
         repeat_key = (call.key_id, name, shared_id)
-    # `end_attempt` must not refer to `call`: in a cycle, both would wait for the garbage collector.
+    # `call` will refer to `end_attempt`, which uses these locals to avoid a reference cycle.
     repeats = call.repeats
     acks = call.service.acks
     receive = repeats.begin(repeat_key)
-    leased: list[Received] = []
+    leased: list[Received] = []  # the messages of this attempt's answer
 
     async def end_attempt(arrived: bool) -> None:
         """Note whether the answer reached the client, and give back messages that never did."""
-        arrived = arrived and leased is receive.messages  # a retry may have leased others
-        keep_s = ATTEMPT_S if attempt_id else INVOCATION_S
+        # If a retry has leased other messages by now, this answer says nothing about those.
+        arrived = arrived and leased is receive.messages
+        keep_s = ATTEMPT_S if attempt_id else INVOCATION_S  # how long retries get this answer
         unseen = repeats.end(receive, arrived, keep_s)
         if unseen:
             await acks.give_back([received.message for received in unseen])
 
     try:
-        async with receive.turn:
-            if not await _renew(call, receive, lease_s):
+        async with receive.turn:  # one attempt at a time
+            if not await _renew(call, receive, lease_s):  # no earlier attempt has left messages
                 wait_left_s = max(0.0, began + wait_s - clock())
                 receive.messages = await _lease(call, name, lease_s, count, wait_left_s)
                 receive.leased_ms = round(1000 * time.time())
@@ -80,14 +88,15 @@ async def receive_message(call: Call) -> Object:
             for received in leased[:count]
         ]
         if messages and lease_s == _LEASE_S_MIN:
-            await asyncio.sleep(lease_s)  # the client's next call must find them visible
+            # The visibility timeout is 0, so the lease must end before the client's next call.
+            await asyncio.sleep(lease_s)
     except BaseException:
         await end_attempt(arrived=False)
         raise
     if not messages:
         await end_attempt(arrived=False)
         return {}
-    call.told = end_attempt
+    call.told = end_attempt  # the server calls it once it knows whether the answer has arrived
     return {"Messages": messages}
 
 
@@ -95,14 +104,15 @@ def _lease(
     call: Call, name: str, lease_s: float, count: int, wait_s: float
 ) -> Awaitable[list[Received]]:
     """Lease up to `count` messages of a queue, waiting for at most `wait_s`."""
-    token_name, _, _ = call.key_id.partition(".")
+    token_name, _, _ = call.key_id.partition(".")  # an access key id is TOKEN_NAME.ID, or empty
     consumer = f"{_CONSUMER} {token_name}".rstrip()
     if is_fifo(name):
-        # This lease shares no command with other requests, because the messages of a group must go
-        # to one consumer.
+        # The messages of a group must go to one consumer, so this request gets its own command.
+        # LATE keeps a receipt valid after its lease, and BATCH allows several messages of a group.
         return receiving.receive(
             call.client, to_bytes(name), lease_s, count, wait_s, consumer, LATE | BATCH
         )
+    # Concurrent requests for a standard queue may share one command.
     return call.service.joined.receive(Source(name, lease_s, consumer), count, wait_s)
 
 
@@ -136,7 +146,7 @@ def _message_object(
     attributes by name. `leased_ms` is the Unix time of the lease.
     """
     message, past, _ = received
-    unwrapped = unwrap(message.data)
+    unwrapped = unwrap(message.data)  # separates the body from the attributes stored with it
     attributes = {
         name: attribute
         for name, attribute in contents.as_sent(unwrapped.attributes).items()
@@ -147,7 +157,7 @@ def _message_object(
     if text is None:  # a non-SQS client has sent a body that SQS does not allow
         body = base64.b64encode(body)
         text = body.decode()
-        attributes |= _IN_BASE64
+        attributes |= _IN_BASE64  # an attribute that names the encoding
     if past and past.origin:
         sent_to = past.origin  # a dead letter keeps the MessageId from its first queue
     else:
@@ -175,7 +185,10 @@ def _message_object(
 
 
 def _matcher(patterns: set[str]) -> Callable[[str], bool]:
-    """Return a function that tells whether MessageAttributeNames selects an attribute."""
+    """Return a function that tells whether MessageAttributeNames selects an attribute's name.
+
+    Each of the `patterns` is a name, "All", "*", or a prefix followed by ".*".
+    """
     prefixes: tuple[str, ...]
     if patterns & {"All", "*"}:
         prefixes = ("",)  # every name starts with this
@@ -187,18 +200,21 @@ def _matcher(patterns: set[str]) -> Callable[[str], bool]:
 def _system_attributes(
     call: Call, received: Received, leased_ms: int, unwrapped: Contents
 ) -> dict[str, str]:
-    """Return all system attributes of a message, with "" for each one that it does not have."""
+    """Return all system attributes of a message, with "" for each one that it does not have.
+
+    `leased_ms` is the Unix time of the lease. `unwrapped` has the values stored with the body.
+    """
     message, past, now_ms = received
     origin, history = past or (b"", ())
     earlier_deliveries: list[Event] = []  # since the last redrive, the oldest first
     for event in history:
         if event.reason == Reason.REDRIVEN:
             earlier_deliveries = []
-        elif event.taken_ms:
+        elif event.taken_ms:  # the time of the delivery; 0 if the event is not a delivery
             earlier_deliveries.append(event)
 
     # raftnet's delivery count starts again when a message becomes a dead letter, but SQS's count
-    # continues. So add each count after which the next one did not rise.
+    # continues. So add the last count before each restart: 1, 2, 3, 1, 2 makes 3 + 2 receives.
     counts = [event.deliveries for event in earlier_deliveries] + [message.deliveries]
     receive_count = message.deliveries
     for count, next_count in pairwise(counts):
@@ -210,7 +226,9 @@ def _system_attributes(
         sent_ms = round(1000 * message.sent)
     first_received_ms = leased_ms
     if earlier_deliveries:
-        first_received_ms -= now_ms - earlier_deliveries[0].taken_ms  # both are cluster times
+        # The history's times and `now_ms` are by the cluster's clock, and not Unix times. So
+        # subtract the age of the first delivery from the Unix time of this one.
+        first_received_ms -= now_ms - earlier_deliveries[0].taken_ms
     source_arn = ""
     if origin:
         source_arn = call.arn_of(as_text(origin))

@@ -2,7 +2,7 @@
 
 An *attempt* is one HTTP request. The attempts of one *call* share an id, and run one after another.
 Their messages go back to the queue only when every attempt has ended and no answer has arrived at
-the client. Answers are kept in this web process only.
+the client. An answer that has arrived is *kept* for a while, in this web process only.
 """
 
 import asyncio
@@ -56,7 +56,10 @@ class Repeats:
         self._sweep_timer: asyncio.TimerHandle | None = None
 
     def begin(self, key: Key | None) -> Receive:
-        """Start an attempt, and return its call. `end` must follow."""
+        """Start an attempt, and return its call. `end` must follow.
+
+        `key` identifies the call. It is None if the client sends no id, and then the call is new.
+        """
         if key is None:
             receive = Receive(None)
         else:
@@ -68,14 +71,14 @@ class Repeats:
     def end(self, receive: Receive, arrived: bool, keep_s: float) -> list[Received]:
         """End an attempt, and return the messages that must go back to the queue.
 
-        `arrived` says whether this attempt's answer reached the client. After the call's last
-        attempt, an answer that has arrived is kept for `keep_s`. If none has arrived, the call's
-        messages are returned.
+        `arrived` says whether this attempt's answer reached the client. Nothing goes back while
+        another attempt is in flight. After the last one, the messages go back if no answer has
+        arrived. Otherwise the answer is kept for `keep_s`, in case the client still retries.
         """
         receive.attempts -= 1
         if arrived:
             receive.has_arrived = True
-        if receive.attempts:
+        if receive.attempts:  # others are still in flight
             return []
         if receive.key is not None:
             del self._running[receive.key]
@@ -87,6 +90,7 @@ class Repeats:
 
     def _keep(self, key: Key, receive: Receive, keep_s: float) -> None:
         """Keep a call's answer for retries, and drop the oldest answers beyond BYTES_MAX."""
+        # An estimate of the memory: each message's data, plus a fixed overhead.
         size = sum(len(received.message.data) + _MESSAGE_BYTES for received in receive.messages)
         self._kept[key] = _Answer(
             pickle.dumps(receive.messages), receive.leased_ms, size, clock() + keep_s
@@ -99,7 +103,7 @@ class Repeats:
             self._plan_sweep()
 
     def _restore(self, key: Key) -> Receive:
-        """Return the call with this key: with its kept answer if that is still valid, else new."""
+        """Return a call that has the answer kept for this key, or a new call if none is valid."""
         if key not in self._kept:
             return Receive(key)
         answer = self._forget(key)
