@@ -2,7 +2,11 @@
 
 *Attributes* are SQS's names and text values. *Settings* are raftnet's own configuration of a queue.
 MessageRetentionPeriod and RedrivePolicy are stored as settings, and the other attributes in a key
-(catalog.py). An attribute is *checked* if its value is in the normal form that `checked` returns.
+of the key-value store (catalog.py). An attribute is *checked* if its value is in the normal form
+that `checked` returns.
+
+The setting `group_limit` is the number of messages of one group (MessageGroupId) that may be in
+flight at a time. A cluster with older nodes has no groups, and lacks that setting.
 """
 
 import json
@@ -37,14 +41,14 @@ FIFO_DEFAULTS = {
     "DeduplicationScope": "queue",
     "FifoThroughputLimit": "perQueue",
 }
-_NATIVE = Settings(SETTING_DEFAULTS)  # raftnet's own defaults
+_RAFTNET_DEFAULTS = Settings(SETTING_DEFAULTS)
 _FIFO_SETTINGS = {"group_limit": 1, "dedup_window": 300}
 _FAIR_GROUP_LIMIT = 1_000  # for standard queues, whose groups only make delivery fairer
 _RECEIVES_DEFAULT = 10  # the default of maxReceiveCount in a RedrivePolicy
 _RECEIVES_MAX = 1_000
 _POLICY_LENGTH_MAX = 8 * KIB
 _POLICY_BRACKETS_MAX = 500
-_ARN = re.compile(r"arn:[^:]+:sqs:[^:]*:[^:]*:(.+)", re.DOTALL).fullmatch
+_match_arn = re.compile(r"arn:[^:]+:sqs:[^:]*:[^:]*:(.+)", re.DOTALL).fullmatch
 
 
 def is_fifo(queue: str) -> bool:
@@ -55,7 +59,8 @@ def is_fifo(queue: str) -> bool:
 def checked(queue: str, given: dict[str, str]) -> dict[str, str]:
     """Check the attributes, and return them in their normal form. Raises SqsError.
 
-    An empty policy is valid, and removes the queue's policy.
+    Each attribute has a function in _READERS that checks and normalizes its value. An empty policy
+    is valid, and removes the queue's policy.
     """
     normalized = {}
     for name, value in given.items():
@@ -83,7 +88,7 @@ def checked(queue: str, given: dict[str, str]) -> dict[str, str]:
 
 def name_in_arn(arn: str) -> str:
     """Return the name of the queue with this ARN, or "" if it is not the ARN of a queue."""
-    match = _ARN(arn)
+    match = _match_arn(arn)
     if match is None:
         return ""
     return match[1]
@@ -147,26 +152,33 @@ def initial_settings(queue: str, present: Settings, has_other_clients: bool) -> 
         return wanted
     if not present["ttl"]:
         wanted |= settings_of(queue, {RETENTION: DEFAULTS[RETENTION]})
-    if not present["dead_letter"] and present["delivery_limit"] == _NATIVE["delivery_limit"]:
-        wanted["delivery_limit"] = 0  # no limit
+    if (
+        not present["dead_letter"]
+        and present["delivery_limit"] == _RAFTNET_DEFAULTS["delivery_limit"]
+    ):
+        wanted["delivery_limit"] = 0  # without a RedrivePolicy, SQS does not limit deliveries
     if not is_fifo(queue):
-        wanted |= fair_settings(present)
+        wanted |= fair_settings(present)  # the group limit of a standard queue
     return wanted
 
 
 def fair_settings(present: Settings) -> dict[str, Any]:
-    """Return the setting that gives a standard queue its group limit.
+    """Return the setting that makes a standard queue fair: a high limit for each group.
 
-    The result is empty if the cluster has no groups, or if the queue's limit is not the default.
+    `present` has the queue's current settings. The result is empty if the cluster has no groups,
+    or if somebody has changed the queue's limit from raftnet's default.
     """
-    if present.get("group_limit") == _NATIVE["group_limit"]:
+    if present.get("group_limit") == _RAFTNET_DEFAULTS["group_limit"]:
         return {"group_limit": _FAIR_GROUP_LIMIT}
     return {}
 
 
 def native_settings(present: Settings) -> dict[str, Any]:
-    """Return raftnet's defaults for the settings in `present`, which the cluster knows."""
-    return {name: value for name, value in _NATIVE.by_name().items() if name in present}
+    """Return raftnet's default value for each setting in `present`, a queue's current settings.
+
+    Other settings are left out, because the cluster is too old to know them.
+    """
+    return {name: value for name, value in _RAFTNET_DEFAULTS.by_name().items() if name in present}
 
 
 def attributes_of(settings: dict[str, Any], arn_of: Callable[[str], str]) -> dict[str, str]:
@@ -186,7 +198,7 @@ def attributes_of(settings: dict[str, Any], arn_of: Callable[[str], str]) -> dic
 
 
 def is_same(name: str, first: str, second: str) -> bool:
-    """Return whether two values of an attribute, as they are reported, mean the same."""
+    """Return whether two values of an attribute mean the same. Policies are compared as JSON."""
     if name.endswith("Policy") and first and second:
         return json.loads(first) == json.loads(second)
     return first == second
@@ -196,7 +208,10 @@ def is_same(name: str, first: str, second: str) -> bool:
 
 
 def _integer(least: int, most: int, text: str, subject: str = "it") -> str:
-    """Return an integer from `least` to `most`, without leading zeros. Errors name `subject`."""
+    """Check that the text is an integer from `least` to `most`, and strip its leading zeros.
+
+    `subject` names the value in the error.
+    """
     if not (re.fullmatch("[0-9]{1,18}", text) and least <= int(text) <= most):
         raise ValueError(f"{subject} must be an integer from {least} to {most}")
     return str(int(text))
@@ -212,8 +227,8 @@ def _word(words: tuple[str, ...], text: str) -> str:
 
 def _json_object(text: str) -> dict[str, Any]:
     """Parse a policy, which must be a JSON object."""
-    # Limit the nesting here. The depth at which the parser itself fails depends on the depth of
-    # the stack, and a stored policy must be readable again from any caller.
+    # The parser fails on deep nesting, and sooner if the call stack is already deep. So a policy
+    # that is accepted here might be unreadable later. A limit on brackets rules that out.
     if text.count("[") + text.count("{") > _POLICY_BRACKETS_MAX:
         raise ValueError(f"it must have at most {_POLICY_BRACKETS_MAX} lists and objects")
     parsed = None

@@ -1,4 +1,9 @@
-"""Call: the argument of an SQS operation. It also converts between queue names, URLs and ARNs."""
+"""Call: the argument of an SQS operation. It also converts between queue names, URLs and ARNs.
+
+A *token* is raftnet's credential, which an SQS client uses as its access key. A token may be
+limited to the queues whose names have a certain *prefix*. A queue's *record* has its SQS attributes
+and tags, and the *catalog* reads and caches the records.
+"""
 
 import re
 from collections.abc import Awaitable, Callable
@@ -21,7 +26,7 @@ from raftnet.web.sqs.repeats import Repeats
 from raftnet.web.sqs.signature import scope_of
 
 ACCOUNT = "000000000000"
-_AFTER_ACCOUNT = re.compile(r"[^/]/[0-9]{12}/(.+)", re.DOTALL).search
+_search_name_after_account = re.compile(r"[^/]/[0-9]{12}/(.+)", re.DOTALL).search
 _NAME_BYTES_MAX = WireConfig().queue_name_bytes_max
 
 
@@ -29,7 +34,7 @@ _NAME_BYTES_MAX = WireConfig().queue_name_bytes_max
 class Call:
     """A parsed request, and the objects that its operation works with."""
 
-    service: Service  # the service that uses the request's token
+    service: Service  # has the cluster client and the rights of the request's token
     catalog: Catalog
     repeats: Repeats
     request: Request
@@ -43,13 +48,13 @@ class Call:
 
     @property
     def client(self) -> AsyncClient:
-        """The client of the request's token."""
+        """The cluster client that acts with the rights of the request's token."""
         return self.service.client
 
     @property
     def prefix(self) -> bytes:
         """The prefix to which the request's token is limited; empty if there is none."""
-        if self.service.grant:
+        if self.service.grant:  # the token's rights; None if the cluster has no tokens
             return self.service.grant.prefix
         return b""
 
@@ -65,7 +70,10 @@ class Call:
 
     @property
     def shard(self) -> int:
-        """The shard of the queue in QueueUrl, QueueName or SourceArn; 0 if there is none."""
+        """The number of the shard that has the request's queue; 0 if no valid queue is named.
+
+        The queue is named by the field QueueName, SourceArn or QueueUrl.
+        """
         try:
             name = self.fields.optional("QueueName", str)
             if not name:
@@ -79,12 +87,13 @@ class Call:
     def queue_name(self) -> str:
         """Return the name at the end of the field QueueUrl. Raises SqsError."""
         url = self.fields.required("QueueUrl", str).rstrip("/")
-        match = _AFTER_ACCOUNT(url)
+        match = _search_name_after_account(url)
         if match:
-            name = match[1]  # ACCOUNT/a/b is the queue "a/b", never the queue "b"
+            name = match[1]  # http://HOST/000000000000/a/b is the queue "a/b", never the queue "b"
         else:
             _, _, name = url.rpartition("/")
-        # An escaped byte has 3 characters. Decoding megabytes of escapes would be slow.
+        # Refuse a name that is too long before decoding it, which is slow for megabytes. One byte
+        # takes at most 3 characters, as in %2F.
         if len(name) > 3 * _NAME_BYTES_MAX:
             raise not_found(name)
         return self.allowed(unquote(name, errors="surrogateescape"))
@@ -97,8 +106,8 @@ class Call:
     def allowed(self, name: str) -> str:
         """Return a queue name, or raise SqsError if it is invalid or outside the token's prefix.
 
-        The nodes check the prefix too, but they would not see a read from the catalog's cache,
-        which all tokens share.
+        The nodes check the prefix too. But some requests are answered from the catalog's cache,
+        which all tokens share, and never reach a node.
         """
         if not is_name(name):
             raise not_found(name)

@@ -1,8 +1,11 @@
 """Which queues exist for SQS, and the key QUEUE/sqs that stores a queue's attributes and tags.
 
 The value of that key is the queue's *record*. A queue exists if it has a record, holds messages, or
-is a topic. Without a record it has the default attributes. MessageRetentionPeriod and RedrivePolicy
-are settings of the queue, and not in the record.
+is a topic (other queues subscribe to it). Without a record it has the default attributes.
+
+A queue's *settings* are raftnet's own configuration of it. MessageRetentionPeriod and RedrivePolicy
+are stored as settings, and not in the record. A cluster with older nodes lacks some settings. An
+`Entry` has a queue's record, counts and settings, as they were read at one time.
 """
 
 import json
@@ -76,7 +79,9 @@ class Catalog:
 
     async def recent(self, client: AsyncClient, name: str) -> Record:
         """Return a queue's record, at most CACHE_S old. Raises SqsError if there is no queue."""
-        cache = self._cache  # `store` may replace the dict while the lookup is in flight
+        # A write during the lookup replaces `self._cache`. The record that was read may then be
+        # stale, so it goes into this old dict, which nobody uses any more.
+        cache = self._cache
         now = clock()
         record, expires = cache.get(name, (None, 0.0))
         if name in self._deleting:
@@ -93,9 +98,9 @@ class Catalog:
 
     @contextmanager
     def deleting(self, name: str) -> Iterator[None]:
-        """Hide a queue from `recent` while it is being deleted.
+        """Make `recent` report a queue as missing while the block deletes that queue.
 
-        Otherwise a message that is sent after the purge would keep the queue in existence.
+        Otherwise a message could be sent after the queue was purged, and keep it in existence.
         """
         self._deleting.append(name)
         try:
@@ -108,18 +113,18 @@ class Catalog:
     ) -> bool:
         """Store a queue's record and change its settings, in one transaction.
 
-        If `record` is None, the queue's keys are deleted. Return False, and change nothing, if the
-        record's key has changed since `entry` was read.
+        If `record` is None, delete the record and the queue's message move tasks. Return False, and
+        change nothing, if the record's key has changed since `entry` was read.
         """
-        if not all(name in entry.settings for name in settings):
+        if not all(name in entry.settings for name in settings):  # the cluster lacks a setting
             raise SqsError(
                 "UnsupportedOperation",
                 "standard queues require state version 3 and "
                 "FIFO queues require state version 4, but at least one node is older: "
                 "upgrade raftnet on all nodes",
             )
-        key = _key_of(entry.name)
-        holds_other_data = entry.record is None and entry.version != 0
+        key = _key_of(entry.name)  # None if it would be too long
+        holds_other_data = entry.record is None and entry.version != 0  # version 0: no such key
         may_write = key is not None and not holds_other_data
         operations: list[dict] = []
         if record is not None:
@@ -132,7 +137,8 @@ class Catalog:
                     f"key QUEUE/sqs {reason}: use another queue name"
                 )
             operations.append({"put": key, "value": json.dumps(asdict(record))})
-            # The cluster lists an empty queue only if it has settings, so set one to its own value.
+            # The cluster lists an empty queue only if it has been configured. So configure it, by
+            # giving one setting the value that it already has.
             if not settings and not entry.description.configured:
                 settings = {"delivery_limit": entry.settings["delivery_limit"]}
         elif may_write:
@@ -153,11 +159,15 @@ class Catalog:
                 raise
             return False
         finally:
-            self._cache = {}  # reads that are in flight fill the old dict, which nobody uses
+            self._cache = {}  # not `clear()`: lookups in flight may still put stale records there
         return True
 
     async def add_group_limit(self, client: AsyncClient, name: str) -> None:
-        """Set the group limit that CreateQueue could not set, if the cluster has groups by now."""
+        """Give a queue the setting `group_limit`, if it still needs it and the cluster has it.
+
+        CreateQueue cannot set it on a cluster that is too old for message groups. It marks the
+        record with `needs_group_limit` instead.
+        """
         entry = await read_entry(client, name)
         if entry.record and entry.record.needs_group_limit and "group_limit" in entry.settings:
             record = replace(entry.record, needs_group_limit=False)
@@ -197,6 +207,7 @@ def not_found(name: str) -> SqsError:
 
 def _is_in_use(queue: Description) -> bool:
     """Return whether a queue holds messages or is a topic."""
+    # `behind` counts the messages that wait for their turn in a group.
     return bool(queue.ready or queue.delayed or queue.leased or queue.behind or queue.subscribers)
 
 

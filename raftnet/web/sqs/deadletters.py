@@ -1,9 +1,12 @@
 """ListDeadLetterSourceQueues, and message move tasks.
 
 A *task* moves the messages of a dead-letter queue back to their sources, or to another queue. It is
-a series of redrives, or *steps*, by the web process that started it. The key QUEUE/sqs-moves has a
-queue's recent tasks, the newest first, so that every web process can list and cancel them. A task
-is stored in the JSON form in which SQS lists it, plus the time of its last progress.
+run by the web process that started it, in *steps*. Each step moves some messages with one redrive
+command.
+
+The key QUEUE/sqs-moves has a queue's recent tasks, the newest first, so that every web process can
+list and cancel them. A task is stored in the JSON form in which SQS lists it, plus the time of its
+last progress (_UPDATED).
 """
 
 import asyncio
@@ -67,6 +70,7 @@ async def start_task(call: Call) -> Object:
     if rate:
         task[_RATE] = rate
     is_dead_letter_queue = False
+    # `sources_of` yields pages of the queues that have `source` as their dead-letter queue.
     async for names in queues.sources_of(call, source, after=b""):
         if names:
             is_dead_letter_queue = True
@@ -82,11 +86,12 @@ async def start_task(call: Call) -> Object:
         "Status": "RUNNING",
         "StartedTimestamp": int(1000 * time.time()),
         _MOVED: 0,
-        _TO_MOVE: counts.ready + counts.behind,
+        _TO_MOVE: counts.ready + counts.behind,  # `behind` wait for their turn in a group
         _UPDATED: time.time(),
     }
 
     def add(tasks: list[Object]) -> list[Object]:
+        """Return the stored tasks with the new one in front. Only one task may run at a time."""
         if any(stored["TaskHandle"] == handle for stored in tasks):  # this call is a retry
             return tasks
         if tasks and tasks[0]["Status"] == "RUNNING":
@@ -97,6 +102,7 @@ async def start_task(call: Call) -> Object:
         return [task, *tasks[: _TASKS_MAX - 1]]
 
     async def begin() -> None:
+        """Store the task, and run it in the background."""
         tasks = await _update_tasks(call, source, add)
         if tasks[0] is task:  # this call has added the task, and not an earlier attempt
             running = asyncio.create_task(_run(call, source, target, task))
@@ -108,7 +114,11 @@ async def start_task(call: Call) -> Object:
 
 
 def _task_handle(call: Call, source_arn: str) -> str:
-    """Return the handle of a new task. An SDK's retry gets the same one, and so finds its task."""
+    """Return the handle of a new task.
+
+    The handle is derived from the id that an SDK sends with every attempt of one call. So a retry
+    gets the same handle, and finds the task that an earlier attempt has stored.
+    """
     task_id = uuid.uuid5(uuid.NAMESPACE_OID, call.invocation_id or str(uuid.uuid4()))
     text = json.dumps({"taskId": str(task_id), "sourceArn": source_arn}, separators=(",", ":"))
     return base64.b64encode(text.encode()).decode()
@@ -152,9 +162,10 @@ async def cancel_task(call: Call) -> Object:
 
 
 async def _queue_in(call: Call, field: str, arn: str = "") -> str:
-    """Return the name of the queue with this ARN, which is by default the request's `field`.
+    """Return the name of the queue whose ARN is in the request's `field`.
 
-    Raises SqsError unless the queue exists.
+    If `arn` is given, it is used instead, and `field` only names it in errors. Raises SqsError
+    unless the queue exists and the request's token may use it.
     """
     if not arn:
         arn = call.fields.required(field, str)
@@ -178,7 +189,7 @@ async def _run(call: Call, source: str, target: str, task: Object) -> None:
         stored = await _change_task(call, source, task["TaskHandle"], changes, progress)
         return stored is not None and stored["Status"] == "RUNNING"
 
-    call.keep_client()
+    call.keep_client()  # the cluster client must stay open, although the request has been answered
     rate = task.get(_RATE)
     moved = 0
     try:
@@ -195,7 +206,9 @@ async def _run(call: Call, source: str, target: str, task: Object) -> None:
 async def _step(
     call: Call, source: str, target: str, left: int, rate: int | None
 ) -> tuple[int, Object]:
-    """Move up to `left` messages, and no more than `rate`, with one redrive.
+    """Move up to `left` messages with one redrive. With a `rate`, move one second's worth at most.
+
+    If `target` is empty, each message returns to the queue that it came from.
 
     Return the number of moved messages, and the changes to the task's status. The changes are empty
     if the task continues.
@@ -207,7 +220,8 @@ async def _step(
         count = await call.client.queue(source).redrive(target, limit)
     except RaftnetError as error:
         return 0, _failed(str(error))
-    if count.in_vain and not count:  # messages were examined, but none could be moved
+    # `count` is an int. Its `in_vain` is the number of messages that were examined but not moved.
+    if count.in_vain and not count:
         return 0, _failed("CouldNotDetermineMessageSource")
     if 0 < count < left:
         return count, {}
@@ -232,6 +246,7 @@ async def _change_task(
     """
 
     def changed(task: Object) -> Object:
+        """Return the task with the changes if it has the handle, and otherwise as it is."""
         if task["TaskHandle"] != handle:
             return task
         if moved is not None:
@@ -273,7 +288,8 @@ async def _update_tasks(
 async def _read_tasks(call: Call, source: str) -> tuple[list[Object], int]:
     """Return a queue's tasks, and the version of their key, which is 0 if the key is absent.
 
-    Any program can write that key, so this raises SqsError if it holds other data.
+    A running task that has stored no progress for SILENCE_S_MAX is returned as failed. Any program
+    can write the key, so this raises SqsError if it holds other data.
     """
     item = await call.client.kv_get(moves_key(source))
     if item is None:

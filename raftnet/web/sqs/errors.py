@@ -1,4 +1,8 @@
-"""SQS's typed errors. SDKs show nothing of any other refusal, so every error is converted here."""
+"""SQS's typed errors. SDKs cannot show an error in any other form, so all are converted here.
+
+A `Problem` is the web process's general error: an HTTP status and a text. The *Query protocol* is
+SQS's older protocol, with answers in XML. It is not supported, but its clients get an error in XML.
+"""
 
 import html
 import json
@@ -107,20 +111,22 @@ def of_library(error: RaftnetError, has_token: bool) -> SqsError:
 
     `has_token` says whether the request was authenticated with a token.
     """
+    # A PinError means that the client does not accept the node's TLS certificate.
     wants_credentials = isinstance(error, PinError) or (
         isinstance(error, RefusedError) and error.code == ErrorCode.UNAUTHENTICATED
     )
     if wants_credentials and not has_token:
         return SqsError("InvalidSecurity", NEEDS_SECRET)
-    if is_too_old(error):
+    if is_too_old(error):  # some node's version lacks the operation
         return SqsError("UnsupportedOperation", str(error))
     if isinstance(error, RefusedError) and error.status == Status.LIMIT:
-        return SqsError("OverLimit", str(error))  # the request itself was checked before
+        # The request's values have been checked already, so this is a limit of the cluster.
+        return SqsError("OverLimit", str(error))
     if isinstance(error, RefusedError) and error.code == ErrorCode.MOVED:
         return invalid(str(error))  # a RedrivePolicy names a queue of another shard
     problem = problem_of(error)
-    if problem.status == 504:
-        # The problem's own text recommends an Idempotency-Key, which SQS does not have.
+    if problem.status == 504:  # it is unknown whether the request was executed
+        # Use the error's text. The problem's recommends an Idempotency-Key, which SQS lacks.
         return SqsError("ServiceUnavailable", str(error))
     return of_problem(problem)
 

@@ -1,7 +1,11 @@
 """The SQS operations on queues: create, list, describe, change, tag, purge and delete.
 
-A queue's *record* has its attributes and tags, and is stored in a key. An `Entry` is that record
-together with the queue's counts and settings (catalog.py).
+A queue's *record* has its SQS attributes and tags, and is stored in a key of the key-value store
+(catalog.py). Its *settings* are raftnet's own configuration of the queue, and two attributes are
+stored as settings. An `Entry` has the record, the settings and a `description` with the counts.
+
+A queue that only non-SQS clients use has no record. `call.prefix` is the prefix of the queue names
+that the request's access key may use, and `call.allowed` refuses other names.
 """
 
 import asyncio
@@ -26,9 +30,9 @@ from raftnet.web.sqs.fields import Object, missing
 from raftnet.wire.commands import Status
 from raftnet.wire.fields import TEXT_BYTES_MAX
 
-_NAME = re.compile(r"(?=.{1,80}\Z)[A-Za-z0-9_-]+(\.fifo)?").fullmatch
+_is_sqs_name = re.compile(r"(?=.{1,80}\Z)[A-Za-z0-9_-]+(\.fifo)?").fullmatch
 # A NextToken is the last listed name, in hexadecimal.
-_TOKEN = re.compile(rf"(?:[0-9a-f]{{2}}){{1,{TEXT_BYTES_MAX}}}").fullmatch
+_is_next_token = re.compile(rf"(?:[0-9a-f]{{2}}){{1,{TEXT_BYTES_MAX}}}").fullmatch
 _LISTED_MAX = 1_000  # the most queues in one answer
 _PAGE = 100  # how many names are read from the cluster at a time
 _TAGS_MAX = 50
@@ -49,8 +53,8 @@ _Pages = AsyncGenerator[list[bytes], None]
 async def create_queue(call: Call) -> Object:
     """Create a queue, or check that the existing one has the given attributes."""
     name = call.fields.required("QueueName", str)
-    # A token's prefix may have any characters, such as the dot of "shop.".
-    if not _NAME(name.removeprefix(as_text(call.prefix))) and not _NAME(name):
+    # SQS's rule for names need not hold for the prefix, which may have a dot, as in "shop.".
+    if not _is_sqs_name(name.removeprefix(as_text(call.prefix))) and not _is_sqs_name(name):
         raise invalid(
             "QueueName must have 1 to 80 ASCII letters, digits, hyphens and underscores, "
             f"and may end in .fifo, but it is {shown(name)}"
@@ -64,21 +68,23 @@ async def create_queue(call: Call) -> Object:
             "FifoQueue=true: give both or neither"
         )
     given = attributes.checked(name, given)
-    given.pop(FIFO, None)
+    given.pop(FIFO, None)  # not stored, because the name says it
     tags = _with_tags(Record(), call.fields.mapping("tags", str)).tags  # checks the tags
     await _check_dead_letter_queue(call, name, given)
     while True:  # repeats if another request changes the record in the meantime
         entry = await read_entry(call.client, name)
-        if entry.record is not None and entry.description.configured:
+        if entry.record is not None and entry.description.configured:  # it was created before
             _check_same(call, entry, given)
             break
         is_shared = await _has_other_clients(call, entry)
         settings = attributes.initial_settings(name, entry.settings, is_shared)
         record = _with_attributes(name, _record_or_new(entry), given)
         record = _with_tags(record, tags)
-        if not is_shared and "group_limit" not in entry.settings:
+        if not is_shared and not _has_version_4(entry):
+            # The cluster has no message groups yet. A later SendMessage sets the limit for them.
             record = replace(record, needs_group_limit=True)
         if is_fifo(name) and not entry.exists and entry.description.dedup_ids:
+            # A deleted queue has left these ids. With a random prefix, no new id matches them.
             record = replace(record, dedup_prefix=secrets.token_hex(4))
         settings |= attributes.settings_of(name, given)
         if await call.catalog.store(call.client, entry, record, settings):
@@ -86,14 +92,26 @@ async def create_queue(call: Call) -> Object:
     return {"QueueUrl": call.url_of(name)}
 
 
+def _has_version_4(entry: Entry) -> bool:
+    """Return whether the cluster has state version 4, which adds groups, topics and WAITERS.
+
+    The same version adds the setting `group_limit`, so any queue's settings show it.
+    """
+    return "group_limit" in entry.settings
+
+
 async def _has_other_clients(call: Call, entry: Entry) -> bool:
-    """Return whether clients use the queue without a record, and so may rely on its settings."""
+    """Return whether non-SQS clients use the queue, and so may rely on its current settings.
+
+    They do if the queue exists without a record, or if one of their consumers waits for messages.
+    """
     if entry.exists:
         return entry.record is None
-    can_list_waiters = "group_limit" in entry.settings  # both came with state version 4
+    can_list_waiters = _has_version_4(entry)
     if not entry.description.waiting or not can_list_waiters:
         return False
-    # SQS's own consumers do not count: a ReceiveMessage may still be waiting at a deleted queue.
+    # A ReceiveMessage may still be waiting at a deleted queue, and does not count. Its consumer
+    # name begins with the word "sqs".
     for waiter in await call.client.queue(entry.name).waiters():
         first_word, _, _ = waiter.consumer.partition(b" ")
         if first_word != b"sqs":
@@ -104,7 +122,8 @@ async def _has_other_clients(call: Call, entry: Entry) -> bool:
 def _check_same(call: Call, entry: Entry, given: dict[str, str]) -> None:
     """Raise SqsError unless the existing queue has the given values of these attributes."""
     present = _attributes_of(call, entry)
-    # Attributes that are stored as settings are compared in the form in which they are reported.
+    # An attribute that is stored as settings may be reported in another spelling than it was given
+    # in. So convert the given values to settings and back before comparing them.
     given_settings = attributes.settings_of(entry.name, given)
     as_reported = attributes.attributes_of(given_settings, call.arn_of)
     for name, value in (given | as_reported).items():
@@ -120,7 +139,7 @@ def _check_same(call: Call, entry: Entry, given: dict[str, str]) -> None:
 async def _check_dead_letter_queue(call: Call, name: str, given: dict[str, str]) -> None:
     """Raise SqsError if a RedrivePolicy in `given` names a missing queue or one of another type."""
     target, _ = attributes.read_redrive(given.get(REDRIVE, ""))
-    if target in ("", name):
+    if target in ("", name):  # no policy, or the queue is its own dead-letter queue
         return
     if is_fifo(target) != is_fifo(name):
         raise invalid(
@@ -157,7 +176,7 @@ async def page_of(call: Call, field: str, names_after: Callable[[bytes], _Pages]
     fields = call.fields
     limit = fields.number("MaxResults", 1, _LISTED_MAX, default=_LISTED_MAX)
     token = fields.optional("NextToken", str) or ""
-    if token and not _TOKEN(token):
+    if token and not _is_next_token(token):
         raise invalid(f"NextToken must come from an earlier listing, but it is {shown(token)}")
     names: list[bytes] = []
     async with aclosing(names_after(bytes.fromhex(token))) as pages:
@@ -168,6 +187,7 @@ async def page_of(call: Call, field: str, names_after: Callable[[bytes], _Pages]
     answer: Object = {}
     if names:
         answer[field] = [call.url_of(as_text(name)) for name in names[:limit]]
+    # Only a request with MaxResults gets a NextToken. It is the last listed name, in hexadecimal.
     if len(names) > limit and fields.optional("MaxResults", int) is not None:
         answer["NextToken"] = names[limit - 1].hex()
     return answer
@@ -175,7 +195,7 @@ async def page_of(call: Call, field: str, names_after: Callable[[bytes], _Pages]
 
 async def _existing_names(call: Call, prefix: bytes, after: bytes) -> _Pages:
     """Yield pages of the names of existing queues that start with `prefix` and follow `after`."""
-    if len(prefix) > TEXT_BYTES_MAX:
+    if len(prefix) > TEXT_BYTES_MAX:  # no name is that long
         return
     if after < prefix:
         # Skip to the prefix. The cluster lists only the names after the one that it is given, so a
@@ -184,8 +204,10 @@ async def _existing_names(call: Call, prefix: bytes, after: bytes) -> _Pages:
         if prefix.startswith(call.prefix) and await _exists(call, prefix, ready=0):
             yield [prefix]
     while True:
+        # A row has a name and its number of ready messages. `after` is empty on the last page.
         rows, after = await queues_page(call.client, after, _PAGE, prefix)
         rows = [(name, ready) for name, ready in rows if name.startswith(prefix)]
+        # The cluster also lists queues that do not exist for SQS, such as some empty ones.
         verdicts = await asyncio.gather(*[_exists(call, name, ready) for name, ready in rows])
         yield [name for (name, _), exists in zip(rows, verdicts, strict=True) if exists]
         if not after or not after.startswith(prefix):
@@ -200,12 +222,14 @@ async def _exists(call: Call, name: bytes, ready: int) -> bool:
 
 
 async def sources_of(call: Call, target: str, after: bytes) -> _Pages:
-    """Yield pages of the names, after `after`, of the queues whose dead-letter queue is `target`.
+    """Yield pages of the names of the queues whose dead-letter queue is `target`.
 
-    Only the target's shard is searched, because those queues are all on it.
+    The listing starts after the name `after`. A queue is always on the same shard as its
+    dead-letter queue, so only that shard is searched (`beside`).
     """
 
     async def is_source(name: bytes) -> bool:
+        """Return whether a queue has a delivery limit, after which messages go to `target`."""
         description = await call.client.queue(as_text(name)).describe()
         settings = Settings(description.settings)
         return bool(settings["delivery_limit"]) and settings["dead_letter"] == target
@@ -217,7 +241,7 @@ async def sources_of(call: Call, target: str, after: bytes) -> _Pages:
         names = [name for name, _ in rows]
         verdicts = await asyncio.gather(*[is_source(name) for name in names])
         yield [name for name, verdict in zip(names, verdicts, strict=True) if verdict]
-        if not after:
+        if not after:  # this was the last page
             return
 
 
@@ -230,7 +254,8 @@ async def get_queue_attributes(call: Call) -> Object:
                 "InvalidAttributeName",
                 f"a queue has no attribute {shown(name)}: request All to see its attributes",
             )
-    await call.service.acks.settled(shard=call.shard)  # pending acknowledgements change the counts
+    # Wait for acknowledgements that this process is still sending, because they change the counts.
+    await call.service.acks.settled(shard=call.shard)
     values = _attributes_of(call, await _existing_entry(call))
     if "All" not in names:
         values = {name: values[name] for name in names if name in values}
@@ -244,7 +269,7 @@ def _attributes_of(call: Call, entry: Entry) -> dict[str, str]:
     record = entry.record or Record()
     counts = entry.description
     reported = (  # in the order of _REPORTED
-        counts.ready + counts.behind,
+        counts.ready + counts.behind,  # `behind` wait for their turn in a group
         counts.leased,
         counts.delayed,
         record.created,
@@ -266,7 +291,7 @@ async def set_queue_attributes(call: Call) -> Object:
     given = attributes.checked(name, call.fields.mapping("Attributes", str))
     if not given:
         raise missing("Attributes")
-    if given.pop(FIFO, "true") != "true":
+    if given.pop(FIFO, "true") != "true":  # `checked` allows this attribute only on FIFO queues
         raise SqsError("InvalidAttributeValue", f"{FIFO} cannot be changed: create another queue")
     await _check_dead_letter_queue(call, name, given)
     return await _update(call, lambda record: _with_attributes(name, record, given), given)
@@ -339,7 +364,8 @@ async def purge_queue(call: Call) -> Object:
     entry = await _existing_entry(call)
     await call.client.queue(entry.name).purge(leased=True)
     if is_fifo(entry.name) and (entry.description.configured or entry.description.dedup_ids):
-        # Ids expire when their window is shortened. So set the window to 0, and then restore it.
+        # The cluster forgets the ids that are older than the deduplication window. So set the
+        # window to 0, and then restore it.
         window = entry.settings["dedup_window"]
         await call.client.execute(
             [
@@ -353,13 +379,13 @@ async def purge_queue(call: Call) -> Object:
 async def delete_queue(call: Call) -> Object:
     """Remove a queue's subscriptions, messages, settings and key."""
     entry = await _existing_entry(call)
-    if entry.description.subscribers:
+    if entry.description.subscribers:  # other queues get copies of its messages
         raise SqsError(
             "UnsupportedOperation",
             f"{shown(entry.name)} is a topic: first remove its "
             "subscribers with `raftnet unsubscribe TOPIC -q QUEUE`",
         )
-    with call.catalog.deleting(entry.name):
+    with call.catalog.deleting(entry.name):  # meanwhile, this process refuses new messages for it
         await _remove(call, entry)
     return {}
 
@@ -371,7 +397,7 @@ async def _remove(call: Call, entry: Entry) -> None:
     cannot leave a key without settings.
     """
     queue = call.client.queue(entry.name)
-    if "group_limit" in entry.settings:  # the cluster has topics: both came with state version 4
+    if _has_version_4(entry):  # an older cluster has no subscriptions
         for topic, _ in await call.client.subscriptions(queue=entry.name):
             await queue.unsubscribe(topic)
     while True:
@@ -386,7 +412,7 @@ async def _remove(call: Call, entry: Entry) -> None:
             settings = attributes.native_settings(entry.settings)
         if await call.catalog.store(call.client, entry, None, settings):  # deletes the key
             return
-        entry = await read_entry(call.client, entry.name)
+        entry = await read_entry(call.client, entry.name)  # the key has changed, so start again
 
 
 # --- reading and changing a queue's record

@@ -1,4 +1,9 @@
-"""AWS Signature Version 4. The access key id is a token's NAME.ID, and the secret key its MAC."""
+"""AWS Signature Version 4.
+
+A *token* is raftnet's credential. Its first part, NAME.ID, serves as the access key id, and its
+second part, a MAC, as the secret key. A signature's *scope* is DAY/REGION/SERVICE/aws4_request. A
+request's *head* is its method, path and headers.
+"""
 
 import hashlib
 import hmac
@@ -62,6 +67,7 @@ class Signature(NamedTuple):
 
     def matches(self, text: bytes, secret_key: str) -> bool:
         """Return whether this is the signature of the text with that secret key."""
+        # The signing key is derived with one HMAC for each part of the scope.
         key = f"AWS4{secret_key}".encode()
         for part in self.scope.split("/"):
             key = hmac.digest(key, part.encode(), "sha256")
@@ -69,7 +75,10 @@ class Signature(NamedTuple):
 
 
 def read_signature(head: Request, now_s: float) -> Signature:
-    """Parse a request's signature, and check its date against Unix time. Raises SqsError."""
+    """Parse a request's signature, and check its form, scope and time. Raises SqsError.
+
+    `now_s` is the current Unix time. The signature's value is not verified here.
+    """
     authorization = head.headers.get("authorization", "")
     if not authorization.startswith(ALGORITHM):
         raise SqsError(
@@ -106,7 +115,10 @@ def read_signature(head: Request, now_s: float) -> Signature:
 
 
 def scope_of(head: Request) -> tuple[str, str]:
-    """Return the region and the service that a request names, without checking anything."""
+    """Return the region and the service in a request's Authorization header, unverified.
+
+    If the header has no scope, return the default region and "sqs".
+    """
     match = _CREDENTIAL.search(head.headers.get("authorization", ""))
     if match is None:
         return AWS_REGION, _SERVICE
