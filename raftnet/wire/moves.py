@@ -2,11 +2,18 @@
 
 A *slot* is one of the 1,024 groups of names that shards own. In a move, PACK turns slots into a
 *parcel* at the source shard. The parcel is read with PARCEL and sent to the target with CHUNK, one
-*chunk* at a time, and then removed from the source with DROP. A *label* identifies the parcel. Two
-queues are *linked* by a subscription or a dead-letter setting, and can only move together.
+*chunk* at a time, and then removed from the source with DROP. A *label* identifies the parcel, and
+its *entry* is the index of the PACK in the source's log. Two queues are *linked* by a subscription
+or a dead-letter setting, and can only move together.
 
-As in commands.py, an encoder returns a command with its length and a decoder takes it without.
-Decoders raise MalformedError. A set of slots is an integer with one bit for each slot.
+SIZES helps to plan a move. It returns each slot's *load*, the space that moving it takes, and the
+shard's *room*, the memory and disk space that are free for a move.
+
+A command is its length (u32), its operation (1 byte) and its arguments. An encoder returns all
+three. A decoder gets the command without its length, so the arguments start at offset 1. Each
+`take` function returns a value and the offset after it. Decoders raise MalformedError.
+
+A set of slots is an integer in which bit n stands for slot n.
 """
 
 from enum import IntEnum
@@ -87,7 +94,11 @@ class Load(NamedTuple):
 
     @property
     def data_size(self) -> int:
-        """The size without the keys' padding, which is what --max-size limits."""
+        """The size that the option --max-size limits.
+
+        `size` includes KEY_PADDING bytes for each key. PACK needs that memory, but those bytes are
+        not in the parcel, so they are subtracted here.
+        """
         return self.size - KEY_PADDING * self.totals.keys
 
     def plus(self, other: "Load") -> "Load":
@@ -144,7 +155,7 @@ def _take_set(data: bytes, offset: int) -> tuple[int, int]:
 
 
 def encode_sizes(slots: int) -> bytes:
-    """Return a SIZES, which reads the shard's room and the loads of its own slots in the set."""
+    """Return a SIZES command for a set of slots. A shard ignores the slots of other shards."""
     bits = slots.to_bytes(SET_BYTES).lstrip(b"\0")
     return fields.encode_command(Operation.SIZES, fields.encode_text(bits))
 
@@ -159,7 +170,7 @@ def decode_sizes(command: bytes) -> int:
 
 
 def encode_sizes_result(sizes: Sizes) -> bytes:
-    """Return the result of a SIZES."""
+    """Return the result of a SIZES: the room, the remaining capacity, and each SlotLoad."""
     parts = [_ROOM.pack(*sizes.room), _TOTALS.pack(*sizes.left), _U16.pack(len(sizes.slots))]
     for slot, group, load, name, old_lease in sizes.slots:
         parts += (
@@ -172,9 +183,9 @@ def encode_sizes_result(sizes: Sizes) -> bytes:
 
 
 def with_room(payload: bytes, room: Room) -> bytes:
-    """Return the result of a SIZES with its room replaced.
+    """Return the encoded result of a SIZES with its first field, the room, replaced.
 
-    The room is filled in afterwards because it is not part of the replicated state.
+    The state machine does not know the free memory and disk space, so the node fills them in.
     """
     return _ROOM.pack(*room) + payload[_ROOM.size :]
 
@@ -182,14 +193,14 @@ def with_room(payload: bytes, room: Room) -> bytes:
 def decode_sizes_result(payload: bytes) -> Sizes:
     """Return the result of a SIZES."""
     room, offset = fields.take(_ROOM, payload, 0)
-    left, offset = fields.take(_TOTALS, payload, offset)
+    left, offset = fields.take(_TOTALS, payload, offset)  # how many more items the shard may hold
     (count,), offset = fields.take(_U16, payload, offset)
     slots = []
     for _ in range(count):
         (slot, group, size, objects), offset = fields.take(_SLOT, payload, offset)
         totals, offset = fields.take(_TOTALS, payload, offset)
-        name, offset = fields.take_text(payload, offset)
-        old_lease, offset = fields.take_text(payload, offset)
+        name, offset = fields.take_text(payload, offset)  # the slot's largest item
+        old_lease, offset = fields.take_text(payload, offset)  # a queue that blocks the move
         load = Load(size, objects, Totals(*totals))
         slots.append(SlotLoad(slot, group, load, name, old_lease))
     fields.check_end(payload, offset)
@@ -197,10 +208,10 @@ def decode_sizes_result(payload: bytes) -> Sizes:
 
 
 def encode_pack(slots: int, target: int, count: int, limit: int) -> bytes:
-    """Return a PACK, which makes a parcel of the shard's own slots in the set, for shard `target`.
+    """Return a PACK command, which turns a set of slots into a parcel for the shard `target`.
 
-    If `count` is 0, it packs all of those slots or none, and otherwise up to `count` of them.
-    `limit` is the maximum estimated size of the parcel.
+    Slots of other shards are ignored. If `count` is 0, the command packs all of the slots or none.
+    Otherwise it packs up to `count` of them. `limit` is the parcel's maximum estimated size.
     """
     return fields.encode_command(
         Operation.PACK, _encode_set(slots), _PACK.pack(target, count, limit)
@@ -215,9 +226,10 @@ def decode_pack(command: bytes) -> tuple[int, int, int, int]:
 
 
 def limited(commands: bytes, limit: int) -> bytes:
-    """Return a request's commands, with the size limit of a PACK lowered to at most `limit`.
+    """If a request's `commands` are a single PACK, lower its size limit to at most `limit`.
 
-    A PACK is executed only if it is valid and alone, so other requests are returned unchanged.
+    Return any other commands unchanged. A PACK among several commands needs no limit, because it
+    is refused anyway.
     """
     # A command begins with its length (4 bytes) and operation. A PACK ends in its limit (8 bytes).
     is_single_command = int.from_bytes(commands[:4]) == len(commands) - 4
@@ -228,7 +240,7 @@ def limited(commands: bytes, limit: int) -> bytes:
 
 
 def encode_packed(packed: Packed) -> bytes:
-    """Return the result of a PACK."""
+    """Return the result of a PACK: the packed slots, their size, and why others were left out."""
     parts = [_encode_set(packed.slots), _PACKED.pack(packed.size, len(packed.obstacles))]
     for reason, name, other, size in packed.obstacles:
         parts += (_OBSTACLE.pack(reason, size), fields.encode_text(name), fields.encode_text(other))
@@ -236,7 +248,7 @@ def encode_packed(packed: Packed) -> bytes:
 
 
 def decode_packed(payload: bytes) -> Packed:
-    """Return the result of a PACK."""
+    """Return the result of a PACK: the packed slots, their size, and why others were left out."""
     slots, offset = _take_set(payload, 0)
     (size, count), offset = fields.take(_PACKED, payload, offset)
     obstacles = []
@@ -252,22 +264,25 @@ def decode_packed(payload: bytes) -> Packed:
 
 
 def encode_parcel(entry: int, number: int) -> bytes:
-    """Return a PARCEL, which reads chunk `number` of the parcel whose label has this entry.
+    """Return a PARCEL command, which reads chunk `number` of the parcel that `entry` identifies.
 
-    Its status is EMPTY if there is no such chunk.
+    The reply has the status EMPTY if there is no such chunk.
     """
     return fields.encode_command(Operation.PARCEL, entry.to_bytes(8), _U32.pack(number))
 
 
 def decode_parcel(command: bytes) -> tuple[int, int]:
-    """Return the label's entry and the chunk's number in a PARCEL."""
+    """Return the arguments of a PARCEL: the parcel's entry, and the number of the chunk."""
     entry = int.from_bytes(command[1:9])  # the u64 after the operation
     (number,) = fields.take_rest(_U32, command, 9)
     return entry, number
 
 
 def encode_chunk(label: Label, number: int, data: bytes) -> bytes:
-    """Return a CHUNK. Its result is the number of the chunk to send next, or INSTALLED."""
+    """Return a CHUNK command, which gives chunk `number` of a parcel to the target shard.
+
+    The target answers with the number of the chunk to send next, or with INSTALLED if it has all.
+    """
     return fields.encode_command(Operation.CHUNK, encode_label(label), _U32.pack(number), data)
 
 
@@ -288,12 +303,12 @@ def encode_chunk_result(number: int) -> bytes:
 
 
 def decode_chunk_result(payload: bytes) -> int:
-    """Return the number of the chunk to send next, or INSTALLED."""
+    """Return the number of the chunk to send next, or INSTALLED if the target has all chunks."""
     return fields.take_rest(_U32, payload, 0)[0]
 
 
 def encode_drop(label: Label) -> bytes:
-    """Return a DROP. Its status is EMPTY if the shard has no parcel with this label."""
+    """Return a DROP command. The reply has the status EMPTY if there is no such parcel."""
     return fields.encode_command(Operation.DROP, encode_label(label))
 
 

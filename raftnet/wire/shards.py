@@ -3,11 +3,15 @@
 A *store* consists of several clusters, its *shards*, which are numbered from 1. Every name belongs
 to one of 1,024 *slots* (slots.py). The *map* lists the shards, and has a *row* for each slot: its
 owner, and its *epoch*, which each move of the slot raises. A *parcel* is the packed state of slots
-that are moving to another shard (moves.py). A shard is *lost* if an operator has given it up, and
-TAKE_OVER then gives its slots to another shard.
+that are moving to another shard (moves.py), and its *label* describes it. A shard is *lost* if an
+operator has given it up, and TAKE_OVER then gives its slots to another shard. A *view* is one
+shard's report, with its copy of the map.
 
-As in commands.py, an encoder returns a command with its length and a decoder takes it without.
-Decoders raise MalformedError. A set of slots is an integer with one bit for each slot.
+A command is its length (u32), its operation (1 byte) and its arguments. An encoder returns all
+three. A decoder gets the command without its length, so the arguments start at offset 1. Each
+`take` function returns a value and the offset after it. Decoders raise MalformedError.
+
+A set of slots is an integer in which bit n stands for slot n.
 """
 
 from collections.abc import Iterable
@@ -60,7 +64,11 @@ class Shard(NamedTuple):
 
     @property
     def is_lost(self) -> bool:
-        """Whether the shard was given up. Clients of earlier releases see it only as removed."""
+        """Whether the shard was given up.
+
+        The map lists such a shard as removed, with a special cluster id. So clients of earlier
+        releases see it only as removed.
+        """
         return self.is_removed and self.cluster_id == LOST_ID
 
 
@@ -80,7 +88,7 @@ class ShardMap(NamedTuple):
 
     @property
     def first(self) -> int:
-        """The number of the shard that has the master copy of the list of shards and the tokens.
+        """The number of the shard that has the master copy of the shard list and access tokens.
 
         This is shard 1 or, if that is lost, the lowest shard that is not removed.
         """
@@ -92,7 +100,10 @@ class ShardMap(NamedTuple):
         return 1
 
     def owner_of(self, slot: int) -> int:
-        """Return the number of the shard that owns a real slot or FIRST_SHARD."""
+        """Return the number of the shard that owns a slot.
+
+        The pseudo-slot FIRST_SHARD stands for the data that belongs to no slot, such as tokens.
+        """
         if slot == FIRST_SHARD:
             return self.first
         return self.owners[slot]
@@ -110,7 +121,7 @@ class ShardMap(NamedTuple):
         ]
 
     def with_rows(self, rows: Iterable[tuple[int, int, int]]) -> "ShardMap":
-        """Return a copy of the map in which these rows, (slot, owner, epoch), are replaced."""
+        """Return a copy of the map with these new rows, each of them (slot, owner, epoch)."""
         owners = bytearray(self.owners)
         epochs = list(self.epochs)
         for slot, owner, epoch in rows:
@@ -121,8 +132,8 @@ class ShardMap(NamedTuple):
     def merged(self, other: "ShardMap", receiver: int = 0) -> "ShardMap":
         """Return a map with the newer of both lists of shards, and the newer row for each slot.
 
-        `receiver` is the shard that merges, or 0 for none. That shard neither gains nor loses a
-        slot, because only a move changes which slots it owns.
+        If a shard merges `other` into its own map, `receiver` is its number. Only a move may change
+        which slots that shard owns, so rows that would give it a slot or take one away are skipped.
         """
         newer = self
         if other.version > self.version:
@@ -137,13 +148,14 @@ class ShardMap(NamedTuple):
         return self._replace(version=newer.version, shards=newer.shards).with_rows(newer_rows)
 
     def learned(self, view: "View") -> "ShardMap":
-        """Return a client's map, updated with the map in a shard's view.
+        """Return this map, which is a client's, updated with the map in a shard's view.
 
-        A lost shard may still be running, so its view is ignored. A view that reports a further
-        lost shard replaces the whole map, because any row may have come from that shard.
+        A lost shard may still be running, so its own view is ignored. If the view reports a newly
+        lost shard, any of our rows may have come from that shard. The view's map then replaces ours
+        completely.
         """
         lost = self.lost
-        if view.number in lost:
+        if view.number in lost:  # the number of the shard that has sent the view
             return self
         if view.map.lost > lost:  # a proper superset
             return view.map
@@ -186,7 +198,10 @@ class View(NamedTuple):
     parcel: Label | None  # its outgoing parcel
 
     def owns(self, slot: int) -> bool:
-        """Return whether the cluster serves a real slot or FIRST_SHARD."""
+        """Return whether this shard owns and serves a slot, which may be FIRST_SHARD.
+
+        A shard that was restored from a backup serves nothing until it is resumed.
+        """
         return self.map.owner_of(slot) == self.number and not self.is_restored
 
 
@@ -224,6 +239,7 @@ def take_map(data: bytes, offset: int) -> tuple[ShardMap, int]:
             check_address(address)
         shards.append(Shard(cluster_id, tuple(addresses), bool(is_removed)))
 
+    # A run is (slot count, owner, epoch), for consecutive slots that have the same row.
     runs, offset = _take_rows(_RUN, data, offset)
     highest_owner = max(shard_count, 1)  # an unsharded cluster lists no shards, and is owner 1
     covers_all_slots = sum(slot_count for slot_count, _, _ in runs) == SLOTS
@@ -238,7 +254,7 @@ def take_map(data: bytes, offset: int) -> tuple[ShardMap, int]:
 
 
 def _take_rows(layout: Struct, data: bytes, offset: int) -> tuple[list[tuple], int]:
-    """Return the rows that follow their count (u16), and the offset after them."""
+    """Read a count (u16) and that many tuples of `layout`. Return them, and the next offset."""
     (count,), start = fields.take(_U16, data, offset)
     end = start + count * layout.size
     if count > SLOTS or end > len(data):
@@ -247,7 +263,7 @@ def _take_rows(layout: Struct, data: bytes, offset: int) -> tuple[list[tuple], i
 
 
 def encode_label(label: Label) -> bytes:
-    """Return the bytes of a label."""
+    """Return the bytes of a label: its fixed fields, and then (slot, epoch) for each slot."""
     *head, rows = label
     return _LABEL.pack(*head) + _encode_rows(rows)
 
@@ -260,7 +276,7 @@ def _encode_rows(rows: tuple[tuple[int, int], ...]) -> bytes:
 def take_label(data: bytes, offset: int) -> tuple[Label, int]:
     """Return the label at `offset`, and the offset after it."""
     head, offset = fields.take(_LABEL, data, offset)
-    rows, offset = _take_rows(_ROW, data, offset)
+    rows, offset = _take_rows(_ROW, data, offset)  # (slot, epoch) for each slot of the parcel
     label = Label._make((*head, tuple(rows)))
     has_two_shards = label.source > 0 and label.target > 0 and label.source != label.target
     if not (rows and _is_ascending(rows) and label.size and has_two_shards):
@@ -284,8 +300,9 @@ def encode_shards() -> bytes:
 
 
 def encode_view(view: View) -> bytes:
-    """Return the result of a SHARDS. Like a page of messages, it begins with the time."""
+    """Return the result of a SHARDS command."""
     parts = [
+        # The time must come first, where `listings.with_time` updates it.
         _VIEW.pack(view.now_ms, view.number, view.since_ms, view.token_serial),
         bytes((view.is_restored, view.is_empty)),
         encode_map(view.map),
@@ -314,10 +331,10 @@ def decode_view(payload: bytes) -> View:
 
 
 def encode_map_command(number: int, shard_map: ShardMap, resumes: bool = False) -> bytes:
-    """Return a MAP, which merges a map into that of the shard with this number.
+    """Return a MAP command, with which the shard `number` merges `shard_map` into its own map.
 
-    An unsharded cluster becomes that shard. With `resumes`, a restored shard takes the rows as they
-    are, and serves again.
+    If an unsharded cluster gets the command, it becomes that shard. `resumes` is for a shard that
+    was restored from a backup: it adopts all rows unchanged, and serves requests again.
     """
     return fields.encode_command(Operation.MAP, bytes((number, resumes)), encode_map(shard_map))
 
@@ -346,7 +363,11 @@ class Takeover(NamedTuple):
 
 
 def encode_take_over(takeover: Takeover) -> bytes:
-    """Return a TAKE_OVER. Its status is EMPTY if the map has changed, or the parcel is gone."""
+    """Return a TAKE_OVER command, which makes a shard the owner of the slots in `takeover.rows`.
+
+    The reply has the status EMPTY if the shard's map has changed since `takeover.seen`, or if the
+    parcel that the shard should take back (`takeover.entry`) is gone.
+    """
     return fields.encode_command(
         Operation.TAKE_OVER,
         _TAKE_OVER.pack(takeover.counter, takeover.entry),
@@ -367,10 +388,10 @@ def decode_take_over(command: bytes) -> Takeover:
 
 
 def encode_take_over_result(counter: int) -> bytes:
-    """Return the result of a TAKE_OVER: the highest of the shard's counters."""
+    """Return the result of a TAKE_OVER: the shard's highest id, delivery or version counter."""
     return _U64.pack(counter)
 
 
 def decode_take_over_result(payload: bytes) -> int:
-    """Return the highest of the shard's counters, from the result of a TAKE_OVER."""
+    """Return the shard's highest id, delivery or version counter, from a TAKE_OVER's result."""
     return fields.take_rest(_U64, payload, 0)[0]

@@ -2,15 +2,17 @@
 (protocol.md, Slots).
 
 A *slot* is one of 1,024 groups of names, and the unit that a shard owns and moves. A name's slot is
-computed from its *root*, the start of the name (see `root_of`). Three numbers after the real slots
-stand for things that have no slot of their own.
+computed from its *root*: `mail`, `mail.dead` and `mail/jobs/7` all have the root `mail`. Three
+numbers after the real slots stand for things without a slot of their own: FIRST_SHARD (served by
+the first shard), EVERY_SLOT (concerns all shards) and NO_SHARD (served by none).
 
-The *subjects* of a command decide which shard executes it. They are its names, and the slots of its
-receipts. The columns `rule` and `served_by` of operations.py say where a command has these. A
-*list* is a command that contains other commands: EXECUTE or TRANSACT.
+The *subjects* of a command decide which shard executes it. They are its queue and key names, and
+the slots of its receipts. A *receipt* is a message id and a *delivery number*, whose high bits
+have the queue's slot. _FIELDS has the kinds of each operation's arguments (operations.py). A *list*
+is a command that contains other commands: EXECUTE, or TRANSACT, which also has conditions.
 
-A session id may begin with a mark and a *home*: the slot that the session moves with, or the shard
-that it stays on.
+A client's session id may begin with a mark and a *home*. The home is either the slot that the
+session moves with, or _SHARD_HOMES plus the number of the shard that it stays on.
 """
 
 from collections.abc import Iterator
@@ -73,8 +75,8 @@ def slot_of(subject: Subject) -> int:
 def subject_of_prefix(prefix: bytes) -> Subject:
     """Return the subject of a listing of the names with this prefix.
 
-    If the prefix contains a whole root, all those names are in one slot, and the subject is the
-    prefix. Otherwise it is EVERY_SLOT.
+    A prefix such as `mail/` contains a whole root, so all those names are in one slot, and the
+    prefix is the subject. Names that start with just `mail` may be in any slot: EVERY_SLOT.
     """
     if prefix.find(b"/", 1) > 0:
         return prefix
@@ -82,13 +84,19 @@ def subject_of_prefix(prefix: bytes) -> Subject:
 
 
 def first_delivery(queue: bytes) -> int:
-    """Return the number that a shard adds to the delivery numbers of this queue."""
+    """Return the number that a shard adds to its counter to make a delivery number of this queue.
+
+    It puts the slot plus one into the high bits, because 0 there means an unsharded cluster.
+    """
     return (slot_of(queue) + 1) << COUNTER_BITS
 
 
 def slot_of_delivery(delivery: int) -> int | None:
-    """Return the slot in a receipt's delivery number, or None if it is stale on every shard."""
-    if delivery & COUNTER_MASK == MOVED_DELIVERY:
+    """Return the slot in a receipt's delivery number, or None if no shard can have issued it.
+
+    The number has a counter in its low bits, and the slot plus one in the bits above them.
+    """
+    if delivery & COUNTER_MASK == MOVED_DELIVERY:  # a reserved value, which gets the status MOVED
         return NO_SHARD
     slot_plus_one = delivery >> COUNTER_BITS
     if not delivery or slot_plus_one > SLOTS:
@@ -120,13 +128,13 @@ def subjects_of(command: bytes) -> list[Subject]:
 
 
 def single_slot(data: bytes, start: int) -> int | None:
-    """Return the slot to whose owner a client sends a valid command.
+    """Return the one slot that decides to which shard a client sends a command.
 
-    The command's operation is `data[start]`, and the 4 bytes before that are its length. Return
-    None if the command has no such slot, or if its receipts may have to be split among shards.
+    The command must be valid. Its operation is `data[start]`, and the 4 bytes before that are its
+    length. Return None if it has no single slot, as when its receipts are of several slots.
     """
     operation = data[start]
-    if operation in _NAME_FIRST:
+    if operation in _NAME_FIRST:  # the first argument is a name
         # This is `slot_of`, inlined because it runs for every request. After the operation come
         # the name's length (1 byte) and the name.
         name = data[start + 2 : start + 2 + data[start + 1]]
@@ -144,13 +152,13 @@ def single_slot(data: bytes, start: int) -> int | None:
                 offset += 4 + int.from_bytes(data[offset : offset + 4])
             offset += 4  # skip the count of commands
         if offset < len(data):
-            return single_slot(data, offset + 4)
+            return single_slot(data, offset + 4)  # the first command, after its length
         return None  # the list has no commands
 
     length = int.from_bytes(data[start - 4 : start])
     command = data[start : start + length]
     if operation in _WITH_RECEIPTS and len(command) - receipts_at(command) < 2 * _RECEIPT_BYTES:
-        # The command has a single receipt, so its last 8 bytes are the delivery number.
+        # There is no room for a second receipt. The only one ends in its delivery number.
         slot = slot_of_delivery(int.from_bytes(command[-8:]))
     else:
         subjects = subjects_of(command)
@@ -168,7 +176,7 @@ def _subjects_in_arguments(command: bytes) -> Iterator[Subject]:
         return
     operation = command[0]
     offset = 1
-    if operation in _FIXED_SLOTS:
+    if operation in _FIXED_SLOTS:  # FIRST_SHARD or EVERY_SLOT, whatever the arguments are
         yield _FIXED_SLOTS[operation]
     for field in _FIELDS.get(operation, ()):
         if field in (Field.NAME, Field.NAME_OR_EMPTY):
@@ -200,7 +208,7 @@ def _skip_field(field: Field, command: bytes, offset: int) -> int:
 
 
 def _slots_of_deliveries(deliveries: list[int]) -> list[int]:
-    """Return the distinct slots of these delivery numbers, in order, if they have any."""
+    """Return the distinct slots of these delivery numbers, in order. Skip invalid numbers."""
     distinct_slots = dict.fromkeys(map(slot_of_delivery, deliveries))
     return [slot for slot in distinct_slots if slot is not None]
 
@@ -211,7 +219,7 @@ def receipts_at(command: bytes) -> int:
     if Field.RECEIPTS not in fields:
         return 0
     offset = 1  # after the operation
-    for field in fields[:-1]:
+    for field in fields[:-1]:  # the receipts are the last field
         offset = _skip_field(field, command, offset)
     return offset
 

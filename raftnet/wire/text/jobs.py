@@ -1,5 +1,9 @@
-"""The one-line texts for results of jobs, subscriptions and schedules. describe.py selects them by
-operation, and states the rules."""
+"""The one-line texts that show the commands for jobs, subscriptions and schedules in the log.
+
+describe.py selects them by operation. The default form is for scripts, and the `readable` form is
+for people. `describe_option` returns " NAME VALUE", or "" if the value is empty or 0. A *tick* is
+one of the times at which a schedule enqueues its message.
+"""
 
 from raftnet.wire import jobs, schedules, topics
 from raftnet.wire.pages import START, Cursor
@@ -48,7 +52,7 @@ def subscription_page(payload: bytes) -> str:
 def schedule(command: bytes, readable: bool = False) -> str:
     """Describe the arguments of a SCHEDULE."""
     definition = schedules.decode_schedule(command)
-    if not definition.rule:
+    if not definition.rule:  # a command without a rule removes the schedule
         return f"{_describe_names((definition.queue, definition.name))} remove"
     return f"{describe_schedule(definition, readable)} {describe_bytes(definition.message)}"
 
@@ -90,7 +94,11 @@ def describe_schedule(row: schedules.Schedule, readable: bool = False) -> str:
 
 
 def tick(command: bytes, readable: bool = False) -> str:
-    """Describe the arguments of a TICK."""
+    """Describe the arguments of a TICK, which enqueues a schedule's message.
+
+    `next_s` is the time of this tick, and `following_s` that of the one after it. If `next_s` is 0,
+    the command enqueues nothing, and only plans the following tick.
+    """
     queue, name, version, next_s, following_s, offset_s = schedules.decode_tick(command)
     names = _describe_names((queue, name))
     if not readable:
@@ -110,7 +118,7 @@ def _describe_page_request(prefix: bytes, after: Cursor, limit: int) -> str:
     text = ""
     if prefix:
         text += f"prefix {describe_name(prefix)} "
-    if after != START:
+    if after != START:  # this is not the first page
         text += f"after {_describe_names(after)} "
     return text + f"limit {limit}"
 

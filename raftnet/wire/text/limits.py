@@ -1,4 +1,4 @@
-"""The texts about limits that are nearly reached, for a node's status and for `why`.
+"""The texts about limits that are nearly reached, for a node's status and the command `why`.
 
 For each limit they say how much is used, what happens at the limit, and what to do.
 """
@@ -147,6 +147,7 @@ def is_shared(name: str) -> bool:
 
 def limit_text(limit: Limit) -> str:
     """Return a text that says how much of a limit is used, and what happens at the limit."""
+    # `words.things` names the limit's unit, and `words.refused` says what happens at the limit.
     words = _WORDS.get(
         limit.name,
         _Words("units of a limit unknown to this version", "requests may be refused", ""),
@@ -154,7 +155,7 @@ def limit_text(limit: Limit) -> str:
     if limit.name == DISK:
         # Other programs also use the disk, so this limit's maximum is not the size of the disk.
         amount = f"{(limit.maximum - limit.used) / _MB:,.1f} {words.things} are free"
-    elif words.things.startswith("MB"):
+    elif words.things.startswith("MB"):  # the limit's numbers are bytes
         amount = f"{limit.used / _MB:,.1f} of {limit.maximum / _MB:,.1f} {words.things} are used"
     else:
         amount = f"{limit.used:,} of {limit.maximum:,} {words.things} are used"

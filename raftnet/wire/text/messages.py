@@ -1,5 +1,9 @@
-"""The one-line texts for cancelling, promoting and listing messages. describe.py selects them by
-operation, and states the rules."""
+"""The one-line texts that show the commands for cancelling, promoting and listing messages.
+
+describe.py selects them by operation. To *promote* a delayed message is to end or replace its
+delay. A *position* is the cursor of a listing, and a *waiter* is a consumer that waits for
+messages. `describe_option` returns " NAME VALUE", or "" if the value is empty or 0.
+"""
 
 from raftnet.wire import listings, messagecommands
 from raftnet.wire.listings import ALL_EVENTS, ALL_STATES, WHOLE_BODY, Position, State
@@ -38,6 +42,7 @@ def list_messages(command: bytes) -> str:
     query = listings.decode_list_messages(command)
     text = describe_name(query.queue)
     selected = [state.name.lower() for state in State if state & query.states]
+    # ALL_STATES lacks the bit of the newer state WAITING, but selects those messages too.
     selects_all = query.states == ALL_STATES or len(selected) == len(State)
     if not selects_all:
         text += " " + ",".join(selected)
@@ -56,6 +61,7 @@ def page(payload: bytes) -> str:
     result = listings.decode_page(payload)
     row_texts = (f"{row.id}:{describe_bytes(row.message)} ({row.state})" for row in result.messages)
     text = describe_list(row_texts, len(result.messages))
+    # `following` is the cursor for the next page. On the last page, this adds nothing.
     return text + _describe_position("and more after", result.following)
 
 
@@ -73,7 +79,7 @@ def _describe_waiter(waiter: listings.Waiter) -> str:
 
 def _describe_position(title: str, position: Position) -> str:
     """Return " TITLE" and a position's fields, or "" for the start or the end of a listing."""
-    if not position.state:
+    if not position.state:  # the state is 0 at both ends
         return ""
     state = State(position.state).name.lower()
     group = describe_option("group", position.group)

@@ -1,5 +1,12 @@
-"""The one-line texts for the commands of sharding and their results. describe.py selects them by
-operation, and states the rules."""
+"""The one-line texts that show the commands of sharding, and their results, in the log.
+
+describe.py selects them by operation. Names are hashed into *slots*, and the *map* says which shard
+owns each slot. A set of slots is an integer with one bit for each.
+
+To move slots, PACK turns them into a *parcel*, which a *label* describes. The parcel is identified
+by its *entry*, the log index of that PACK. PARCEL reads one *chunk* of it, CHUNK gives that to the
+target shard, and DROP removes the parcel. TAKE_OVER gives a shard the slots of a lost shard.
+"""
 
 from raftnet.wire import moves, shards, tokens
 from raftnet.wire.shards import Label, ShardMap
@@ -46,10 +53,10 @@ def _describe_run(consecutive_slots: list[int]) -> str:
 def view(payload: bytes) -> str:
     """Describe the result of a SHARDS."""
     result = shards.decode_view(payload)
-    if not result.number:
+    if not result.number:  # the cluster's shard number
         return "not sharded"
     text = f"shard {result.number}, map " + describe_map(result.map)
-    if result.is_restored:
+    if result.is_restored:  # from a backup
         text = "restored " + text
     if result.parcel:
         text += f", {describe_label(result.parcel)}"
@@ -60,33 +67,33 @@ def map_command(command: bytes) -> str:
     """Describe the arguments of a MAP."""
     number, shard_map, resumes = shards.decode_map_command(command)
     text = f"for shard {number} {describe_map(shard_map)}"
-    if resumes:
+    if resumes:  # a shard that was restored from a backup serves requests again
         text += " resume"
     return text
 
 
 def take_over(command: bytes) -> str:
     """Describe the arguments of a TAKE_OVER."""
-    counter, entry, seen, rows = shards.decode_take_over(command)
+    counter, parcel_entry, seen_map, rows = shards.decode_take_over(command)
     slots = shards.set_of(slot for slot, _ in rows)
-    text = f"slots {describe_slots(slots)} in map version {seen.version} counter {counter}"
-    if entry:
-        text += f" parcel {entry}"
+    text = f"slots {describe_slots(slots)} in map version {seen_map.version} counter {counter}"
+    if parcel_entry:  # the shard also takes back its own outgoing parcel
+        text += f" parcel {parcel_entry}"
     return text
 
 
 def counter(payload: bytes) -> str:
-    """Describe the result of a TAKE_OVER."""
+    """Describe the result of a TAKE_OVER: the shard's highest id, delivery or version counter."""
     return f"counter {shards.decode_take_over_result(payload)}"
 
 
 def sizes(command: bytes) -> str:
-    """Describe the arguments of a SIZES."""
+    """Describe the arguments of a SIZES, which asks how large some slots are."""
     return f"of slots {describe_slots(moves.decode_sizes(command))}"
 
 
 def slot_loads(payload: bytes) -> str:
-    """Describe the result of a SIZES."""
+    """Describe the result of a SIZES: the size of each slot."""
     rows = moves.decode_sizes_result(payload).slots
     return describe_list((f"slot {row.slot}: {row.load.size} bytes" for row in rows), len(rows))
 
@@ -95,7 +102,7 @@ def pack(command: bytes) -> str:
     """Describe the arguments of a PACK."""
     slots, target, count, limit = moves.decode_pack(command)
     text = f"slots {describe_slots(slots)} for shard {target} limit {limit}"
-    if count:
+    if count:  # 0 asks for all of the slots
         return f"up to {count} of " + text
     return text
 
@@ -104,7 +111,7 @@ def packed(payload: bytes) -> str:
     """Describe the result of a PACK."""
     slots, size, obstacles = moves.decode_packed(payload)
     text = f"slots {describe_slots(slots)} {size} bytes"
-    if obstacles:
+    if obstacles:  # the reasons why some slots were not packed
         obstacle_texts = (
             f"{obstacle.reason.name} {describe_name(obstacle.name)}" for obstacle in obstacles
         )
@@ -125,7 +132,7 @@ def chunk(command: bytes) -> str:
 
 
 def next_chunk(payload: bytes) -> str:
-    """Describe the result of a CHUNK."""
+    """Describe the result of a CHUNK: how many chunks the target has, or that it has all."""
     number = moves.decode_chunk_result(payload)
     if number == moves.INSTALLED:
         return "installed"
@@ -138,7 +145,7 @@ def drop(command: bytes) -> str:
 
 
 def token_copy(command: bytes) -> str:
-    """Describe the arguments of a TOKEN_COPY."""
+    """Describe the arguments of a TOKEN_COPY, which copies access tokens to another shard."""
     serial, revoked, rows = tokens.decode_token_copy(command)
     added_text = describe_list(map(describe_token, rows), len(rows))
     revoked_text = describe_list((f"{token_id:016x}" for token_id in revoked), len(revoked))
