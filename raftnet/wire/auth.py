@@ -1,4 +1,8 @@
-"""The bodies of AUTH and AUTH_REPLY (protocol.md, Authentication)."""
+"""The bodies of AUTH and AUTH_REPLY (protocol.md, Authentication).
+
+A client sends its *token*, a credential, in AUTH. The node replies with a *grant*: the rights that
+this token gives the connection.
+"""
 
 import struct
 from enum import IntEnum

@@ -1,7 +1,10 @@
 """BODIES and BODIES_REPLY, with which a node repairs damaged pages (peers.md, Repair).
 
 A *page* is a file with the message bodies of a backlog. A node with a damaged page asks another
-node for those bodies. The *tag* of a request is repeated in its reply.
+node for those bodies. The *tag* of a request is repeated in its reply. A node is *stalled* if it
+applies no log entries until its own pages are repaired.
+
+Each `take` function returns a value and the offset after it. *Counted* bytes follow their length.
 """
 
 import struct
@@ -54,7 +57,7 @@ def decode_bodies(body: bytes) -> tuple[int, bytes, list[Wanted]]:
     wanted: list[Wanted] = []
     while offset < len(body) and len(wanted) < WANTED_MAX:
         queue, offset = fields.take_name(body, offset)
-        numbers, offset = fields.take(_WANTED, body, offset)
+        numbers, offset = fields.take(_WANTED, body, offset)  # id, sent_ms, size
         wanted.append(Wanted(queue, *numbers))
     if offset < len(body) or sum(message.size for message in wanted) > _BYTES_MAX:
         raise MalformedError(

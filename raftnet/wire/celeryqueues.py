@@ -20,8 +20,9 @@ _HINT = re.compile(rb"\.pidbox|celeryev\.")  # a fast first test, for scans of a
 
 def is_celery_internal(name: bytes) -> bool:
     """Return whether a queue carries Celery's commands, replies or events."""
-    if not _HINT.search(name):
+    if not _HINT.search(name):  # a fast test that rules out most names
         return False
+    # A worker's command queue has a name such as celery@HOST.celery.pidbox.5f0c9a1e.
     has_commands = b"@" in name and bool(_COMMANDS.search(name))
     return has_commands or is_celery_replies(name) or bool(_EVENTS.search(name))
 
@@ -29,6 +30,6 @@ def is_celery_internal(name: bytes) -> bool:
 def is_celery_replies(name: bytes) -> bool:
     """Return whether a queue carries the replies to remote control.
 
-    Each health check creates such a queue.
+    Each health check creates such a queue, with a name such as UUID.reply.celery.pidbox.
     """
     return name.endswith(b".pidbox") and bool(_REPLIES.search(name))

@@ -15,7 +15,10 @@ DATES = "a date from 2025 to 2058"
 
 
 def number_at(now_s: float) -> int | None:
-    """Return the number for a Unix time, or None if the clock cannot be right."""
+    """Return the number from which the counters continue if they jump at this Unix time.
+
+    Return None if the time is not in the years 2025 to 2058, because the clock must then be wrong.
+    """
     if _EPOCH_S <= now_s < _END_S:
         return int((now_s - _EPOCH_S) * _NUMBERS_PER_SECOND)
     return None

@@ -29,13 +29,17 @@ class Durations:
         self._unit_us = unit_us
 
     def note_slow(self, took: float) -> None:
-        """Put a duration above the first edge into its bucket. The caller also counts it."""
+        """Put a duration above the first edge into its bucket.
+
+        The caller must also add the duration to `count` and `total`.
+        """
         took_ms = took * self._unit_us / 1_000
         highest_edge_below = bisect_left(EDGES_MS, took_ms) - 1
         self._slow[highest_edge_below] += 1
 
     def numbers(self) -> list[int]:
         """Return the values of COLUMNS: the count, the total, and the count up to each edge."""
+        # `_slow[index:]` are the buckets above the edge with that index.
         up_to_edges = [self.count - sum(self._slow[index:]) for index in range(len(EDGES_MS))]
         total_us = round(self.total * self._unit_us)
         return [self.count, total_us, *up_to_edges]

@@ -1,8 +1,12 @@
 """The envelope in which a message from SQS keeps its attributes (web.md, The envelope).
 
-The attributes are stored in the form of which SQS takes its MD5 digest. Any client can enqueue
-any bytes, so a message that only looks like an envelope is an ordinary message, and `wrap` restores
-every message that `unwrap` has read.
+An envelope is MARK, the deduplication id, the trace header, the attributes, and then the body. The
+three fields in the middle are *counted*: each follows its length. The attributes are stored in the
+same form from which SQS computes their MD5 digest.
+
+Any client can enqueue any bytes, including bytes that begin with MARK. So `unwrap` accepts only
+what `wrap` could have written, and treats everything else as a plain body. As a result,
+`wrap(unwrap(data)) == data` for all data.
 """
 
 from collections.abc import Mapping
@@ -52,7 +56,7 @@ def unwrap(data: bytes) -> Contents:
         dedup_id, offset = take_counted(data, len(MARK))
         trace_header, offset = take_counted(data, offset)
         attributes, offset = take_counted(data, offset)
-        if attributes or dedup_id or trace_header:
+        if attributes or dedup_id or trace_header:  # `wrap` never makes an empty envelope
             return Contents(
                 data[offset:],
                 _decode_attributes(attributes),
@@ -61,7 +65,7 @@ def unwrap(data: bytes) -> Contents:
             )
     except (MalformedError, UnicodeDecodeError):
         pass
-    return Contents(data)
+    return Contents(data)  # the data only looks like an envelope
 
 
 def encode_attributes(attributes: Mapping[str, Attribute]) -> bytes:
@@ -96,16 +100,18 @@ def _decode_attributes(data: bytes) -> dict[str, Attribute]:
             break
         name, offset = take_counted(data, offset)
         data_type, offset = take_counted(data, offset)
-        kind = data[offset : offset + 1]
+        kind = data[offset : offset + 1]  # _TEXT or _BINARY
         value, offset = take_counted(data, offset + 1)
         base_type = data_type.partition(b".")[0]  # a type may have a label, as in Number.float
+        # The names must be in ascending order, and the kind must fit the type.
         if name <= previous_name or not value or kind != _KINDS.get(base_type):
             raise MalformedError("an attribute of the envelope is damaged")
         if kind == _TEXT:
             attribute = Attribute(data_type.decode(), value.decode())
         else:
             attribute = Attribute(data_type.decode(), value)
-        # SDKs sort names with non-ASCII characters differently, and would reject the digest.
+        # Only ASCII names are valid. SDKs sort other names in different ways, and the MD5 digest
+        # that they check depends on the order.
         attributes[name.decode("ascii")] = attribute
         previous_name = name
     if offset < len(data):

@@ -20,7 +20,7 @@ class Sharding(IntEnum):
 
 
 def sharding_of(body: bytes) -> int:
-    """Return the Sharding in a HELLO_REPLY."""
+    """Return the byte of a HELLO_REPLY that says whether the cluster is a shard: a Sharding."""
     return int.from_bytes(body[SHARDING_AT : SHARDING_AT + 1])
 
 

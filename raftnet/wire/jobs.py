@@ -1,7 +1,11 @@
 """The commands for groups and results, and the key in which a job's state is stored.
 
-As in commands.py, an encoder returns a command with its length and a decoder takes it without.
-Decoders raise MalformedError.
+A SEND enqueues messages, which may have a group and keep their results. An ACK_WITH acknowledges a
+message, and stores the result of its job in a key. A *receipt* is (message id, delivery number).
+
+A command is its length (u32), its operation (1 byte) and its arguments. An encoder returns all
+three. A decoder gets the command without its length, so the arguments start at offset 1. Each
+`take` function returns a value and the offset after it. Decoders raise MalformedError.
 
     SEND      name, text group, u64 keep_ms, then the rest of an ENQUEUE_WITH
     ACK_WITH  flag failed, u32 length, the result, u32 count (always 1), the receipt
@@ -39,7 +43,7 @@ class Send(NamedTuple):
 
 
 def encode_send(send: Send) -> bytes:
-    """Return a SEND. Its result is that of an ENQUEUE_WITH."""
+    """Return a SEND command. Its result has the same layout as that of an ENQUEUE_WITH."""
     return fields.encode_command(
         Operation.SEND,
         fields.encode_name(send.queue),
@@ -63,7 +67,7 @@ def decode_send(command: bytes) -> Send:
 
 
 def encode_ack_with(receipt: tuple[int, int], result: bytes, failed: bool = False) -> bytes:
-    """Return an ACK_WITH. Its result is that of an ACK."""
+    """Return an ACK_WITH command, which stores the job's `result`. It is answered like an ACK."""
     return fields.encode_command(
         Operation.ACK_WITH,
         bytes((failed,)),
@@ -83,7 +87,7 @@ def decode_ack_with(command: bytes) -> tuple[tuple[int, int], bytes, bool]:
 
 
 def job_key(queue: bytes, message_id: int) -> bytes:
-    """Return the key that holds a job's state."""
+    """Return the key that holds a job's state, such as `mail/jobs/7`."""
     return b"%b%b%d" % (queue, RESULT_FOLDER, message_id)
 
 

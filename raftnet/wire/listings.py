@@ -1,7 +1,8 @@
 """The commands that list a queue's messages and waiting consumers (protocol.md, Listing messages).
 
-As in commands.py, an encoder returns a command with its length and a decoder takes it without.
-Decoders raise MalformedError.
+A command is its length (u32), its operation (1 byte) and its arguments. An encoder returns all
+three. A decoder gets the command without its length, so the arguments start at offset 1. Each
+`take` function returns a value and the offset after it. Decoders raise MalformedError.
 
     LIST_MESSAGES   name, u8 states, u64 id, text find, position after, u32 body_bytes_max,
                     u8 events_max, u32 limit
@@ -10,6 +11,10 @@ Decoders raise MalformedError.
 A *position* is the cursor of a listing: u8 state, u64 number, u64 place, text group. A message's
 *place* is the number that orders the messages of one priority in a queue. Its *tags* are its group
 and the time for which its result is kept.
+
+A result is one *page* of the listing, with a *row* for each message. A message in the state
+*waiting* was released by its consumer with a delay. A *waiter* is something else: a consumer's
+request that waits for messages. The *replicated time* is the cluster's own clock.
 """
 
 import struct
@@ -100,6 +105,7 @@ class Counts(NamedTuple):
 
     def of(self, states: int) -> int:
         """Return the number of messages in these states, which are a sum of State bits."""
+        # The fields are in the order of State. The last state, WAITING, has no field of its own.
         return sum(count for state, count in zip(State, self, strict=False) if state & states)
 
 
@@ -159,6 +165,8 @@ def decode_list_messages(command: bytes) -> Query:
     """Return the arguments of a LIST_MESSAGES."""
     queue, offset = fields.take_name(command)
     (states, message_id), offset = fields.take(_SELECTION, command, offset)
+    # `states` has a bit for each State. TELL_WAITING selects nothing, and only asks that waiting
+    # messages are reported as such.
     selected_states = states & ~TELL_WAITING
     if not 1 <= selected_states <= sum(State):
         raise MalformedError(f"{states} is not a set of message states")
@@ -176,8 +184,9 @@ def _encode_position(position: Position) -> bytes:
 def _take_position(data: bytes, offset: int) -> tuple[Position, int]:
     """Return the position at `offset`, and the offset after it."""
     (state, number, place), offset = fields.take(_POSITION, data, offset)
-    is_unknown = state != 0 and state not in _STATE_NAMES
-    if is_unknown or state == State.WAITING:  # a waiting message's position says RETRYING
+    is_unknown = state != 0 and state not in _STATE_NAMES  # 0 is the listing's start or end
+    # No position has the state WAITING, because such messages are sorted among the RETRYING ones.
+    if is_unknown or state == State.WAITING:
         raise MalformedError(f"{state} is not the state of a message")
     group, offset = fields.take_text(data, offset)
     return Position(state, number, place, group), offset
@@ -186,14 +195,18 @@ def _take_position(data: bytes, offset: int) -> tuple[Position, int]:
 def position_of(
     state: int, priority: int, due_ms: int, delivery: int, place: int, group: bytes
 ) -> Position:
-    """Return the position of a message with these values."""
-    if state == State.BEHIND:
+    """Return the position of a message in a listing.
+
+    The message's state decides by which value it is sorted: its group, priority, delivery number
+    or due time. `place` breaks ties.
+    """
+    if state == State.BEHIND:  # the message waits for its turn in its group
         return Position(state, 0, place, group)
     if state == State.READY:
         return Position(state, priority, place)
     if state == State.LEASED:
         return Position(state, delivery, place)
-    if state == State.WAITING:
+    if state == State.WAITING:  # these are sorted among the RETRYING messages
         return Position(State.RETRYING, due_ms, place)
     return Position(state, due_ms, place)
 
@@ -201,8 +214,9 @@ def position_of(
 def encode_row(inspected: tuple, numbers: tuple[int, ...], consumer: bytes, tags: bytes) -> bytes:
     """Return the bytes of one message in a page.
 
-    `inspected` has the fields of Inspected, and `numbers` those of _ROW. `tags` is the result of
-    `queueresults.encode_tags`, which is empty for a message without tags.
+    `inspected` has the arguments of `encode_inspected`, which writes the start of the row.
+    `numbers` is (sent_ms, state, place, size, due_ms, delivery, taken_ms). `tags` are already
+    encoded, and are empty if the message has none.
     """
     return fields.encode_counted(
         b"".join(
@@ -221,7 +235,8 @@ def encode_page(
 ) -> bytes:
     """Return the result of a LIST_MESSAGES.
 
-    `waiting` is the number of waiting messages, or None if the query did not ask for it.
+    `following` is the position after which the next page starts. `waiting` is the number of
+    waiting messages, or None if the query did not ask for it.
     """
     parts = [_HEAD.pack(now_ms, *counts), _encode_position(following), _U32.pack(len(rows)), *rows]
     if waiting is not None:
@@ -230,7 +245,10 @@ def encode_page(
 
 
 def with_time(page: bytes, now_ms: int) -> bytes:
-    """Return the page with this replicated time, if it is later than the page's own."""
+    """Return an encoded page with its time raised to `now_ms`, unless it is later already.
+
+    A page has the time of the last log entry, which is old if the cluster is idle.
+    """
     # A page begins with its time. Big-endian numbers compare like their bytes.
     later_time = max(page[: _U64.size], _U64.pack(now_ms))
     return later_time + page[_U64.size :]
@@ -239,7 +257,7 @@ def with_time(page: bytes, now_ms: int) -> bytes:
 def decode_page(payload: bytes) -> Page:
     """Return the result of a LIST_MESSAGES."""
     (now_ms, *counts), offset = fields.take(_HEAD, payload, 0)
-    following, offset = _take_position(payload, offset)
+    following, offset = _take_position(payload, offset)  # where the next page starts
     (count,), offset = fields.take(_U32, payload, offset)
     messages = []
     for _ in range(count):
@@ -253,7 +271,7 @@ def decode_page(payload: bytes) -> Page:
 
 def _decode_row(row: bytes) -> Listed:
     """Return the message in a row. Further fields, which later versions may add, are ignored."""
-    inspected, offset = queueresults.take_inspected(row, 0)
+    inspected, offset = queueresults.take_inspected(row, 0)  # the fields that INSPECT also has
     item = Listed(*inspected)
     numbers, offset = fields.take(_ROW, row, offset)
     item.sent_ms, state, place, item.size, item.due_ms, item.delivery, item.taken_ms = numbers
@@ -269,7 +287,10 @@ def _decode_row(row: bytes) -> Listed:
 
 
 def encode_waiters(queue: bytes, limit: int) -> bytes:
-    """Return a WAITERS. Its arguments are decoded like those of a PEEK."""
+    """Return a WAITERS command, which lists up to `limit` waiters of a queue.
+
+    It has no decoder of its own, because a PEEK has the same arguments.
+    """
     return fields.encode_command(Operation.WAITERS, fields.encode_name(queue), _U32.pack(limit))
 
 

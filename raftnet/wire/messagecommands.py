@@ -1,7 +1,10 @@
 """The commands that cancel and promote single messages (protocol.md, Single messages).
 
-As in commands.py, an encoder returns a command with its length and a decoder takes it without.
-Decoders raise MalformedError.
+To *promote* a delayed message is to end its delay (PROMOTE), or to replace it (PROMOTE_WITH).
+
+A command is its length (u32), its operation (1 byte) and its arguments. An encoder returns all
+three. A decoder gets the command without its length, so the arguments start at offset 1. Each
+`take` function returns a value and the offset after it. Decoders raise MalformedError.
 
     CANCEL_MESSAGES, PROMOTE    name, u32 count, count x u64 (message ids)
     PROMOTE_WITH                name, u64 delay_ms, flag since_enqueue, u32 count, count x u64
@@ -66,7 +69,7 @@ def decode_ids(command: bytes) -> tuple[bytes, tuple[int, ...]]:
     """Return the queue and the ids of a CANCEL_MESSAGES, PROMOTE or PROMOTE_WITH."""
     queue, offset = fields.take_name(command)
     if command[0] == Operation.PROMOTE_WITH:
-        offset += _DELAY.size
+        offset += _DELAY.size  # skip the delay
     return queue, _take_ids(command, offset)
 
 
@@ -88,7 +91,7 @@ def decode_promote_with(command: bytes) -> tuple[bytes, tuple[int, ...], NewDela
 
 
 def decode_id_outcomes(payload: bytes) -> list[IdOutcome]:
-    """Return the outcome for each id."""
+    """Return the outcome for each message id, from the result of any of the three commands."""
     try:
         return list(map(IdOutcome, queueresults.decode_outcomes_result(payload)))
     except ValueError as error:

@@ -101,7 +101,11 @@ class Rule(NamedTuple):
 
 
 def _on(*fields: Field) -> Rule:
-    """Return the rule of an operation on queues or keys that has these arguments."""
+    """Return the access rule of an operation on queues or keys, which needs no special role.
+
+    `fields` are the kinds of its arguments, in order. They show where the command has names. If the
+    sender's access token is limited to a prefix, those names must start with it.
+    """
     return Rule(Role.READ, fields)
 
 

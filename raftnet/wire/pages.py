@@ -2,6 +2,8 @@
 
 A page is a flag that says whether more rows follow, u32 count, and the rows. Subscriptions and
 schedules are sorted by a pair of names, and their cursor is the pair after which a page starts.
+
+Each `take` function returns a value and the offset after it.
 """
 
 import struct

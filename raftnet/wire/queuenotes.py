@@ -1,6 +1,8 @@
 """The tables in which a STATISTICS_REPLY names queues that need attention (peers.md, Queue notes).
 
-Only row names can hold text. So a second table lists the texts, and notes refer to them by number.
+A *note* reports one problem of one queue, such as new dead letters. A row of a table is a name and
+some numbers. A note's row has the queue as its name, which leaves no place for the note's two
+texts, `origin` and `text`. So a second table numbers the texts, and the note has their numbers.
 """
 
 from enum import IntEnum
@@ -50,7 +52,7 @@ _COLUMNS = QueueNote._fields[1:]  # the queue is the name of the row
 
 
 def note_tables(notes: list[QueueNote]) -> list[Table]:
-    """Return the tables for these notes; none if there are no notes."""
+    """Return the table of notes and the table of their texts, or [] if there are no notes."""
     if not notes:
         return []
     text_numbers: dict[bytes, int] = {}  # from 1, because 0 stands for the empty text
@@ -69,6 +71,7 @@ def note_tables(notes: list[QueueNote]) -> list[Table]:
 
 def notes_in(statistics: Statistics) -> list[QueueNote]:
     """Return the notes in a reply. Unknown kinds and columns are ignored."""
+    # The rows of this table are named by their text. Invert it, to find a text by its number.
     texts = {row.get("number"): text for text, row in statistics.rows(_TEXTS_TABLE).items()}
     notes = []
     for table in statistics.tables:

@@ -1,7 +1,12 @@
 """RECEIVE and SETTLE: leases with the options that SQS needs (protocol.md, Leases with options).
 
-As in commands.py, an encoder returns a command with its length and a decoder takes it without.
-Decoders raise MalformedError.
+RECEIVE leases messages. With the option LATE, a receipt stays valid after its lease has expired,
+and each message comes with its *past*: its history, and the queue that a dead letter came from.
+SETTLE acknowledges messages, returns them or extends their leases, and accepts such late receipts.
+
+A command is its length (u32), its operation (1 byte) and its arguments. An encoder returns all
+three. A decoder gets the command without its length, so the arguments start at offset 1. Each
+`take` function returns a value and the offset after it. Decoders raise MalformedError.
 
     RECEIVE     the arguments of a LEASE, u8 options
     SETTLE      name, flag acknowledges, u64 lease_ms, text reason, u32 count, that many receipts
@@ -45,7 +50,10 @@ class Past(NamedTuple):
 def encode_receive(
     queue: bytes, count: int, wait_ms: int, lease_ms: int, consumer: bytes, options: int
 ) -> bytes:
-    """Return a RECEIVE. Its result is that of a LEASE_WITH."""
+    """Return a RECEIVE command. `options` has the bits LATE and BATCH.
+
+    Its result has the same layout as that of a LEASE_WITH.
+    """
     return fields.encode_command(
         Operation.RECEIVE,
         fields.encode_name(queue),
@@ -65,11 +73,11 @@ def decode_receive(command: bytes) -> tuple[bytes, int, int, int, bytes, int]:
 
 
 def encode_settle(settle: Settle) -> bytes:
-    """Return a SETTLE. Its result is that of an ACK."""
+    """Return a SETTLE command. Like an ACK, it is answered with an outcome for each receipt."""
     return fields.encode_command(
         Operation.SETTLE,
         fields.encode_name(settle.queue),
-        bytes((settle.lease_ms is None,)),  # the flag `acknowledges`
+        bytes((settle.lease_ms is None,)),  # the flag `acknowledges`, which None stands for
         _U64.pack(settle.lease_ms or 0),
         fields.encode_text(settle.reason),
         queuecommands.encode_receipts(settle.receipts),
@@ -86,14 +94,15 @@ def decode_settle(command: bytes) -> Settle:
         raise MalformedError("SETTLE: an acknowledgement must have a lease_ms of 0")
     receipts = queuecommands.take_receipts(command, offset)
     if acknowledges:
-        lease_ms = None
+        lease_ms = None  # this is how a Settle expresses an acknowledgement
     return Settle(queue, receipts, lease_ms, reason)
 
 
 def encode_row_end(tags: bytes, origin: bytes, history: tuple[Event, ...]) -> bytes:
-    """Return the bytes after the message in a row of a RECEIVE with the option LATE.
+    """Return the bytes that follow a message's body in the result of a RECEIVE with LATE.
 
-    `tags` is the result of `queueresults.encode_tags`, which is empty for a message without tags.
+    These are the message's tags and its past. `tags` has its group and the time for which its
+    result is kept, already encoded. It is empty if the message has neither.
     """
     return (tags or _NO_TAGS) + fields.encode_text(origin) + queueresults.encode_history(history)
 
@@ -103,6 +112,7 @@ def decode_pasts(payload: bytes) -> tuple[int, list[Past]]:
     (now_ms, _), offset = fields.take(_HEAD, payload, 0)
     pasts = []
     while offset < len(payload):
+        # Each message has a row: some numbers, the body, the group, keep_ms, and then the past.
         row, offset = fields.take_counted(payload, offset)
         group_at = fields.take_counted(row, _BODY_AT)[1]  # skip the body
         _, keep_ms_at = fields.take_text(row, group_at)

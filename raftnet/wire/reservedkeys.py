@@ -3,6 +3,10 @@
 A reserved key is `OWNER/FOLDER/NAME`, such as `mail/jobs/7`. The owner is a queue or an app, so
 that tokens and shards treat the key like its owner. `kv delete --prefix` protects keys according to
 this table, so spell a reserved key nowhere else.
+
+A *job* is the work for one message, and has that message's id. A *workflow* is a job that stores
+the results of its *steps*, so that it can resume. It may wait for *events*, and may start other
+jobs, its *children*, with `gather`.
 """
 
 import enum
@@ -111,19 +115,26 @@ class JobKeys(NamedTuple):
 
     @property
     def steps(self) -> str:
-        """The key with a workflow's stored steps, or the number of their parts if they are big."""
+        """The key with a workflow's stored steps.
+
+        If they are too big for one key, they are split into parts, and this key has their number.
+        """
         return STEPS.key(self.queue, self.id)
 
     @property
     def parts_prefix(self) -> str:
+        """The prefix of the keys among which a workflow's steps are split if they are big."""
         return f"{self.steps}/p"
 
     def part(self, number: int) -> str:
-        """Return the key of one part of the stored steps."""
+        """Return the key of one part of a workflow's steps, which are split if they are big."""
         return f"{self.parts_prefix}{number}"
 
     def children_marker(self, delivery: int, number: int) -> str:
-        """Return the key that marks the children of one gather as not yet started."""
+        """Return the key that marks the children of one gather as not yet started.
+
+        The parent's delivery number and a serial `number` make the key unique.
+        """
         return f"{self.steps}/{delivery}.{number}"
 
     @property
@@ -133,6 +144,7 @@ class JobKeys(NamedTuple):
 
     @property
     def events_prefix(self) -> str:
+        """The prefix of the keys of the job's events. Each key ends in its event's name."""
         return f"{self.inbox}/"
 
     def event(self, name: str) -> bytes:
@@ -150,7 +162,7 @@ class JobKeys(NamedTuple):
 
     @property
     def awaited(self) -> str:
-        """The key with a parent's request to be woken when this job, its child, ends."""
+        """The key in which this job's parent asks to be woken when this job ends."""
         return AWAITED.key(self.queue, self.id)
 
     @property
@@ -160,7 +172,10 @@ class JobKeys(NamedTuple):
 
     @property
     def stopped(self) -> str:
-        """The key that tells a run that has lost its lease that the job was cancelled."""
+        """The key that records that the job was cancelled.
+
+        A worker that has lost the job's lease learns the reason from it.
+        """
         return STOPPED.key(self.queue, self.id)
 
     @property

@@ -1,9 +1,12 @@
 """The commands on schedules, and their results (protocol.md, Schedules).
 
-A *tick* is one of the times at which a schedule enqueues its message.
+A *tick* is one of the times at which a schedule enqueues its message. A schedule's *rule* says when
+it ticks, as "every 60s" or in cron's form, and its *zone* is a time zone. The state machine reads
+neither. The leader computes the times, and sends a TICK for each.
 
-As in commands.py, an encoder returns a command with its length and a decoder takes it without.
-Decoders raise MalformedError. Rule and zone are texts that only clients and the leader read.
+A command is its length (u32), its operation (1 byte) and its arguments. An encoder returns all
+three. A decoder gets the command without its length, so the arguments start at offset 1. Each
+`take` function returns a value and the offset after it. Decoders raise MalformedError.
 
     SCHEDULE   name queue, name, text rule, text zone, text group, u8 priority, u64 ttl_ms,
                u32 length, the message
@@ -55,7 +58,10 @@ class Tick(NamedTuple):
 
 
 def send_of(schedule: Schedule, tick_s: int) -> Send:
-    """Return the arguments that enqueue a schedule's message for the tick at this Unix time."""
+    """Return the arguments that enqueue a schedule's message for the tick at this Unix time.
+
+    Each `{tick}` in the message is replaced with that time.
+    """
     message = schedule.message.replace(TICK_PLACEHOLDER, b"%d" % tick_s)
     return Send(
         schedule.queue, [message], schedule.priority, ttl_ms=schedule.ttl_ms, group=schedule.group
@@ -63,7 +69,7 @@ def send_of(schedule: Schedule, tick_s: int) -> Send:
 
 
 def _encode_definition(schedule: Schedule) -> bytes:
-    """Return the bytes of the fields that a client sets: those up to `message`."""
+    """Return the bytes of the fields that a client sets, without the version and tick times."""
     return b"".join(
         (
             fields.encode_name(schedule.queue),
@@ -76,7 +82,7 @@ def _encode_definition(schedule: Schedule) -> bytes:
 
 
 def _take_definition(data: bytes, offset: int) -> tuple[Schedule, int]:
-    """Return a schedule with the fields up to `message`, and the offset after them."""
+    """Read the fields of a schedule that a client sets. Return it, and the offset after them."""
     queue, offset = fields.take_name(data, offset)
     name, offset = fields.take_name(data, offset)
     rule, offset = fields.take_text(data, offset)
@@ -88,9 +94,9 @@ def _take_definition(data: bytes, offset: int) -> tuple[Schedule, int]:
 
 
 def encode_schedule(schedule: Schedule) -> bytes:
-    """Return a SCHEDULE, which sets or removes a schedule.
+    """Return a SCHEDULE command, which sets a schedule, or removes it if the rule is empty.
 
-    Its status is EMPTY if nothing changed.
+    The reply has the status EMPTY if nothing changed.
     """
     return fields.encode_command(Operation.SCHEDULE, _encode_definition(schedule))
 
@@ -120,7 +126,10 @@ def decode_schedules(command: bytes) -> tuple[bytes, Cursor, int]:
 
 
 def encode_schedule_get(queue: bytes, name: bytes) -> bytes:
-    """Return a SCHEDULE_GET. Its result is a page: the schedule with its message, or no row."""
+    """Return a SCHEDULE_GET command, which reads one schedule, including its message.
+
+    The result has the layout of a listing, with one row, or none if there is no such schedule.
+    """
     return fields.encode_command(
         Operation.SCHEDULE_GET, fields.encode_name(queue), fields.encode_name(name)
     )
@@ -142,7 +151,7 @@ def encode_row(schedule: Schedule) -> bytes:
 
 
 def take_row(data: bytes, offset: int) -> tuple[Schedule, int]:
-    """Return the row at `offset`, and the offset after it."""
+    """Return the schedule at `offset`, with its version and times, and the offset after it."""
     schedule, offset = _take_definition(data, offset)
     (version, last_s, next_s, offset_s), offset = fields.take(_TIMES, data, offset)
     schedule = schedule._replace(version=version, last_s=last_s, next_s=next_s, offset_s=offset_s)
@@ -155,7 +164,10 @@ def decode_schedules_result(payload: bytes) -> tuple[bool, list[Schedule]]:
 
 
 def encode_tick(tick: Tick) -> bytes:
-    """Return a TICK, which only the leader's own session may send."""
+    """Return a TICK command. Only the leader may send it, and no client.
+
+    `next_s` is the Unix time of the tick that is due, and `following_s` that of the one after it.
+    """
     return fields.encode_command(
         Operation.TICK,
         fields.encode_name(tick.queue),

@@ -1,6 +1,7 @@
 """The tables in which a leader's STATISTICS_REPLY names stuck schedules and skipped ticks.
 
-The leader's log and `why` use the same texts. A row's name describes the schedule for people.
+A *tick* is one of the times at which a schedule enqueues its message. The leader's log and the
+command `why` use the same texts. A row's name describes the schedule for people.
 """
 
 from enum import IntEnum

@@ -1,6 +1,7 @@
 """The body of SURVEY, and the names in its reply, which is a STATISTICS_REPLY (peers.md).
 
-A *survey* asks a node to scan its own state for worker pools, or for a queue's largest groups.
+A *survey* asks a node to scan its own state. Its *subject* says for what: for worker pools, or for
+a queue's largest message groups.
 """
 
 import struct

@@ -1,6 +1,9 @@
 """THROTTLE, the leader's command that limits how much stored messages may grow (peers.md,
 Internal commands).
 
+While the throttle is on, each delivery costs its queue a *credit*. The command's arguments are an
+*allowance*, which says how many credits the queues may draw.
+
     THROTTLE  u64 spare, u32 few, u32 queues, u64 reply_bytes
 """
 
@@ -23,10 +26,11 @@ class Allowance(NamedTuple):
 
 
 def encode_throttle(allowance: Allowance) -> bytes:
-    """Return a THROTTLE, which only the leader's own session may send."""
+    """Return a THROTTLE command. Only the leader may send it, and no client."""
     return fields.encode_command(Operation.THROTTLE, LAYOUT.pack(*allowance))
 
 
 def decode_throttle(command: bytes) -> Allowance:
     """Return the allowance in a THROTTLE. Raises MalformedError."""
+    # The command comes without its length, so the arguments follow the operation's byte.
     return Allowance(*fields.take_rest(LAYOUT, command, 1))

@@ -1,11 +1,14 @@
 """The commands on the table of tokens, and their results (protocol.md, Authentication).
 
-No command and no result contains a token. A token's MAC is computed from the secret, which the
-replicated state does not have. A token's *serial* is a counter that the state raises for each new
-token, and is part of the token's ID.
+A *token* is a client's credential. Its *row* in the table has its name, ID, role and expiry, and
+the *prefix* of the queue and key names that it may use. The token itself is in no row, command or
+result: it includes a MAC that is computed from the cluster's secret, which is not replicated.
 
-As in commands.py, an encoder returns a command with its length and a decoder takes it without.
-Decoders raise MalformedError.
+Tokens are numbered as they are created. This *serial* is the upper 32 bits of the token's ID.
+
+A command is its length (u32), its operation (1 byte) and its arguments. An encoder returns all
+three. A decoder gets the command without its length, so the arguments start at offset 1. Each
+`take` function returns a value and the offset after it. Decoders raise MalformedError.
 """
 
 import re
@@ -57,11 +60,14 @@ def why_invalid(name: str, role: int, prefix: bytes) -> str:
 def _take_name(data: bytes, offset: int) -> tuple[str, int]:
     """Return the token name at `offset`, and the offset after it."""
     name, end = fields.take_name(data, offset)
-    return name.decode("latin-1"), end  # never fails; `why_invalid` checks the form
+    return name.decode("latin-1"), end  # any bytes are valid Latin-1; the name is checked later
 
 
 def encode_token_put(name: str, role: int, prefix: bytes, expires_ms: int, random: int) -> bytes:
-    """Return a TOKEN_PUT. Its result is the new token's ID, whose lower 32 bits are `random`."""
+    """Return a TOKEN_PUT command, which creates a token.
+
+    Its result is the new token's ID, whose lower 32 bits are `random`.
+    """
     return fields.encode_command(
         Operation.TOKEN_PUT,
         fields.encode_name(name.encode()),
@@ -89,7 +95,7 @@ def decode_token_put_result(payload: bytes) -> int:
 
 
 def encode_token_delete(name: str) -> bytes:
-    """Return a TOKEN_DELETE. Its status is OK, or EMPTY if no token has the name."""
+    """Return a TOKEN_DELETE command. The reply has the status EMPTY if no token has the name."""
     return fields.encode_command(Operation.TOKEN_DELETE, fields.encode_name(name.encode()))
 
 
@@ -138,9 +144,10 @@ def decode_tokens_result(payload: bytes) -> tuple[bool, list[TokenRow]]:
 
 
 def encode_token_copy(serial: int, revoked: list[int], rows: list[TokenRow]) -> bytes:
-    """Return a TOKEN_COPY, which gives a shard another shard's token changes up to `serial`.
+    """Return a TOKEN_COPY command, which updates one shard's table of tokens from another's.
 
-    `revoked` has the IDs of revoked tokens, and `rows` the new tokens in the order of their IDs.
+    `rows` are the new tokens up to the serial `serial`, in the order of their IDs. `revoked` has
+    the IDs of revoked tokens.
     """
     return fields.encode_command(
         Operation.TOKEN_COPY,
@@ -154,7 +161,8 @@ def decode_token_copy(command: bytes) -> tuple[int, list[int], list[TokenRow]]:
     """Return the serial, the IDs of revoked tokens and the new rows in a TOKEN_COPY."""
     (serial,), offset = fields.take(_U32, command, 1)
     packed_ids, offset = fields.take_counted(command, offset)
-    more, rows = decode_tokens_result(command[offset:])  # the rows have the form of a last page
+    # The rows have the layout of a listing, whose flag for further rows must be off.
+    more, rows = decode_tokens_result(command[offset:])
     if len(packed_ids) % _U64.size or more:
         raise MalformedError("TOKEN_COPY: the IDs or the rows are cut short")
     revoked = [token_id for (token_id,) in _U64.iter_unpack(packed_ids)]
@@ -162,8 +170,9 @@ def decode_token_copy(command: bytes) -> tuple[int, list[int], list[TokenRow]]:
 
 
 def encode_forbidden() -> bytes:
-    """Return the command that a leader puts in place of one that the token does not allow.
+    """Return a FORBIDDEN command, which has no effect, and is answered with that status.
 
-    Bytes after the operation are ignored, so it is enough to overwrite a command's first byte.
+    The leader puts it in place of a command that the sender's token does not allow. Any arguments
+    are ignored, so overwriting the operation's byte also turns a command into a FORBIDDEN.
     """
     return fields.encode_command(Operation.FORBIDDEN)

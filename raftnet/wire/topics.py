@@ -1,7 +1,10 @@
 """The commands on subscriptions, and their results (protocol.md, Topics).
 
-As in commands.py, an encoder returns a command with its length and a decoder takes it without.
-Decoders raise MalformedError.
+A queue that *subscribes* to a *topic* gets a copy of each message that is sent to the topic.
+
+A command is its length (u32), its operation (1 byte) and its arguments. An encoder returns all
+three. A decoder gets the command without its length, so the arguments start at offset 1. Each
+`take` function returns a value and the offset after it. Decoders raise MalformedError.
 
     SUBSCRIBE      name queue, name topic, flag subscribed
     SUBSCRIPTIONS  text prefix, flag by_queue, a cursor (pages.py), u32 limit
@@ -19,7 +22,7 @@ _U32 = struct.Struct(">I")
 def encode_subscribe(queue: bytes, topic: bytes, subscribed: bool = True) -> bytes:
     """Return a SUBSCRIBE, which adds a subscription, or removes it if `subscribed` is False.
 
-    Its status is EMPTY if nothing changed.
+    The reply has the status EMPTY if nothing changed.
     """
     return fields.encode_command(
         Operation.SUBSCRIBE,
@@ -41,9 +44,10 @@ def decode_subscribe(command: bytes) -> tuple[bytes, bytes, bool]:
 def encode_subscriptions(
     prefix: bytes = b"", by_queue: bool = False, after: Cursor = START, limit: int = pages.ROWS_MAX
 ) -> bytes:
-    """Return a SUBSCRIPTIONS, which lists the subscriptions whose two names start with the prefix.
+    """Return a SUBSCRIPTIONS command, which lists up to `limit` subscriptions.
 
-    They are listed as pairs (topic, queue), or with `by_queue` as pairs (queue, topic).
+    They are listed as pairs (topic, queue), or with `by_queue` as pairs (queue, topic). The listing
+    starts after the pair `after`, and has only pairs in which both names start with the prefix.
     """
     return fields.encode_command(
         Operation.SUBSCRIPTIONS,
@@ -64,5 +68,5 @@ def decode_subscriptions(command: bytes) -> tuple[bytes, bool, Cursor, int]:
 
 
 def decode_subscriptions_result(payload: bytes) -> tuple[bool, list[tuple[bytes, bytes]]]:
-    """Return whether more rows follow the last one, and the pairs."""
+    """Return whether more rows follow the last one, and the subscriptions as pairs of names."""
     return pages.decode_page(payload, pages.take_pair)
