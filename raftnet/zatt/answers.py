@@ -11,6 +11,9 @@ Every node answers every request, so no client is ever redirected. Reads are cur
 answers in time, a read returns this node's local data, as reads in zatt do. zatt's clients treat a
 `success` of False as a failure, try three times, and then continue without an error. So the reason
 for a failure is logged with `say`.
+
+Each key of the dictionary is stored in a key of the cluster, whose *name* begins with
+`stored.PREFIX`. The special key `cluster` is not stored: its value is the list of members.
 """
 
 import asyncio
@@ -43,10 +46,11 @@ class Answers:
     def __init__(self, endpoint: Endpoint, say: Callable[[str], None]) -> None:
         self._endpoint = endpoint
         self._say = say
+        # `nobody` is the callback for when no node can be reached.
         self._client = AsyncClient(self._endpoint, LIMIT_S, nobody=stay_silent)
         # A cache, because most keys do not change between two reads. For each stored key, it has
         # the key's version, and the key and its value in MessagePack.
-        self._packed: dict[bytes, tuple[int, bytes]] = {}
+        self._pair_cache: dict[bytes, tuple[int, bytes]] = {}
 
     async def answer(self, request: bytes) -> bytes:
         """Return the answer to a complete request. Raises MalformedError if it is invalid."""
@@ -68,10 +72,11 @@ class Answers:
         except RefusedError as error:
             if not cluster.is_elsewhere(error):
                 raise
-        # The node belongs to a different cluster by now, so try again with a new client.
+        # The node has been erased, or has joined another cluster. A client works only with the
+        # first cluster that it meets, so try again with a new one.
         if client is self._client:  # otherwise another request has already replaced it
             self._client = AsyncClient(self._endpoint, LIMIT_S, nobody=stay_silent)
-            self._packed = {}
+            self._pair_cache = {}
             await client.close()
         return await handler(fields)
 
@@ -89,24 +94,25 @@ class Answers:
             status = await self._client.status(own_address)
             return _pack_dictionary(status.members, await self._read_pairs(local=own_address))
         except RefusedError as error:
-            if cluster.is_elsewhere(error):
+            if cluster.is_elsewhere(error):  # in another cluster, so `answer` tries again
                 raise
             return messagepack.pack({})  # the node belongs to no cluster yet
 
     async def _read_pairs(self, local: str | None = None) -> list[bytes]:
         """Return each key of the dictionary with its value, in MessagePack.
 
-        If `local` is the address of a node, read that node's own data, which may be stale.
+        If `local` is the address of a node, read that node's own data, which may be stale. A pair
+        is packed again only if its version has changed since the last read.
         """
-        old_cache = self._packed
+        old_cache = self._pair_cache
         new_cache = {}
         async for name, version, data in self._client.kv_list(stored.PREFIX, local):
             cached_version, pair = old_cache.get(name, (None, b""))
             if cached_version != version:
                 pair = _pack_pair(name, data)
             new_cache[name] = (version, pair)
-        self._packed = new_cache
-        return [pair for _, pair in new_cache.values() if pair]
+        self._pair_cache = new_cache
+        return [pair for _, pair in new_cache.values() if pair]  # b"" if zatt could not read it
 
     async def _diagnostic(self, fields: dict[str, Any]) -> bytes:
         """Return this node's status in zatt's form."""
@@ -134,13 +140,13 @@ class Answers:
                 await self._client.kv_delete(stored.key_name(key))
         except _FAILURES as error:
             return self._report_failure(f"a write to the key {key!r:.80}", error)
-        return _RESULTS[True]
+        return _ANSWER_BY_SUCCESS[True]
 
     async def _check_members(self, value: object) -> None:
         """Raise MalformedError unless a value for the key `cluster` lists the current members.
 
-        Such a write is accepted because a client that copies the dictionary writes back every key
-        that it has read.
+        That key is read-only. But a client that copies the dictionary writes back every key that
+        it has read, so a write that changes nothing is accepted.
         """
         if not are_members(value, members_of(await self._client.members())):
             raise MalformedError(
@@ -152,12 +158,12 @@ class Answers:
         try:
             place = (fields["address"], fields["port"])
             has_changed = await asyncio.to_thread(self._configure, fields["action"], place)
-            return _RESULTS[has_changed]
+            return _ANSWER_BY_SUCCESS[has_changed]
         except _FAILURES as error:
             return self._report_failure("a membership change", error)
 
     def _configure(self, action: str, place: cluster.Place) -> bool:
-        """Add or remove a member, blocking. Return False if there was nothing to do."""
+        """Add or remove the member at (host, port), blocking. Return False if nothing changed."""
         # This client has the default timeout, because a membership change can outlast LIMIT_S.
         with Client(self._endpoint) as client:
             return bool(cluster.configure(client, action, place)["success"])
@@ -170,11 +176,11 @@ class Answers:
         if cluster.is_elsewhere(error):
             raise error
         self._say(f"{operation} failed: {error}")
-        return _RESULTS[False]
+        return _ANSWER_BY_SUCCESS[False]
 
 
 # The answers to a write or a membership change, by whether it succeeded.
-_RESULTS = {
+_ANSWER_BY_SUCCESS = {
     True: messagepack.pack({"type": "result", "success": True}),
     False: messagepack.pack({"type": "result", "success": False}),
 }

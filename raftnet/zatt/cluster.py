@@ -59,7 +59,7 @@ class UrlPlace(tuple[str, int]):
 
 def place_of(addr: str, port: int | None) -> Place:
     """Return the place for a host and a port, or for a URL alone. Raises MalformedError."""
-    if "@" not in str(addr):
+    if "@" not in str(addr):  # a URL has credentials before an @
         if port is None:
             raise MalformedError(hide_tokens(f"{addr!r} is not a URL, so a port is required"))
         return addr, port
@@ -72,7 +72,7 @@ def place_of(addr: str, port: int | None) -> Place:
 
 
 def _key_of(place: Place) -> str | Endpoint:
-    """Return the key of a place in `_clients`."""
+    """Return the key of a place's client in `_clients`: a URL's endpoint, or else HOST:PORT."""
     if isinstance(place, UrlPlace):
         return place.endpoint
     return address_of(place)
@@ -89,8 +89,9 @@ def address_of(place: Place) -> str:
 
 
 def _refuse(text: str) -> None:
-    """Raise ConnectionRefusedError. A client calls this when it can reach no node."""
-    reason, _, _ = text.partition("; retrying")  # the exception ends the retries
+    """Raise ConnectionRefusedError. A client calls this, with a text, when it can reach no node."""
+    # Cut off the text's promise to retry, because this exception ends the retries.
+    reason, _, _ = text.partition("; retrying")
     raise ConnectionRefusedError(errno.ECONNREFUSED, reason)
 
 
@@ -103,19 +104,23 @@ def connect(place: Place) -> Client:
     endpoint = endpoint_of(key)
     status = _first_status(endpoint)
     known_cluster_id, client = _clients.get(key, (NO_CLUSTER, None))
+    # A client works only with the first cluster that it meets. So replace it if the node is in
+    # another cluster by now. NO_CLUSTER means that the node has not joined any.
     if client is None or status.cluster_id not in (known_cluster_id, NO_CLUSTER):
-        # A client is bound to the first cluster that it meets, and the node may be in a new one.
         old_client = client
-        client = Client(endpoint, nobody=_refuse)
+        client = Client(endpoint, nobody=_refuse)  # raises at once if no node can be reached
         _clients[key] = status.cluster_id, client
         if old_client is not None:
             old_client.close()
-    client.learn(status)
+    client.learn(status)  # the addresses of the other members
     return client
 
 
 def _first_status(endpoint: Endpoint) -> NodeStatus:
-    """Return the status of the first server that answers, or raise the last one's error."""
+    """Return the status of the first server that answers, or raise the last one's error.
+
+    While one server is silent, the later ones may answer in its place, as its `rivals`.
+    """
     servers = endpoint.servers
     for index, server in enumerate(servers[:-1]):
         with contextlib.suppress(ConnectionRefusedError, RefusedError):
@@ -126,7 +131,8 @@ def _first_status(endpoint: Endpoint) -> NodeStatus:
 def _status(node: Endpoint, rivals: tuple[str, ...]) -> NodeStatus:
     """Return a node's status. If the node is unreachable, one of the `rivals` may answer instead.
 
-    Raises ConnectionRefusedError if there is no answer.
+    The node has _CONNECT_S to answer, or up to _CONNECT_S_MAX if the network is slow. Raises
+    ConnectionRefusedError if there is no answer.
     """
     deadline = clock() + _CONNECT_S_MAX
     try:
@@ -149,7 +155,7 @@ def call(place: Place, ask: Callable[[Client], Result]) -> Result:
     except RefusedError as error:
         if not is_elsewhere(error):
             raise
-    return ask(connect(place))
+    return ask(connect(place))  # `connect` replaces the client
 
 
 def is_elsewhere(error: Exception) -> bool:
@@ -177,6 +183,7 @@ def take(client: Client, name: bytes) -> bytes | None:
         if item is None:
             return None
         try:
+            # Delete the key only if it still has the version that was read. None: it is gone.
             if client.kv_delete(name, {"version": item.version}) is not None:
                 return item.value
         except StateRefusedError:  # the key has changed since it was read
@@ -212,7 +219,7 @@ def _batches(entries: Mapping[bytes, bytes]) -> Iterator[list[bytes]]:
             batch = []
             size = 0
         batch.append(name)
-        size += len(data) + 2 * len(name)  # a condition may repeat the name
+        size += len(data) + 2 * len(name)  # the name may also be in a condition of the request
     if batch:
         yield batch
 
@@ -221,7 +228,7 @@ def _batches(entries: Mapping[bytes, bytes]) -> Iterator[list[bytes]]:
 
 
 def members(client: Client) -> list[Node]:
-    """Return the current value of the key `cluster`: [host, port] of each member."""
+    """Return [host, port] of each member. A dictionary shows this as its key `cluster`."""
     return members_of(client.members())
 
 
@@ -244,7 +251,8 @@ def configure(client: Client, action: str, place: Place) -> dict[str, Any]:
         except RefusedError as error:
             if error.code not in _CANNOT_JOIN:
                 raise
-            # Replace the error's advice, which would start a node that serves no zatt clients.
+            # The error's own text advises a command that starts a plain node, which would serve no
+            # zatt clients. So give other advice.
             raise RefusedError(
                 error.code,
                 f"{address} {_CANNOT_JOIN[error.code]}: stop it, "

@@ -1,4 +1,8 @@
-"""The work of `zattd`: runs a raftnet node from zatt's settings, also for zatt's own clients."""
+"""The work of `zattd`: runs a raftnet node from zatt's settings, also for zatt's own clients.
+
+zatt is an older replicated dictionary, whose server `zattd` this replaces. The *plan* describes the
+node to start, and is made from the command line, the configuration file and the environment.
+"""
 
 import os
 import shlex
@@ -26,7 +30,9 @@ def run(words: list[str]) -> NoReturn:
     """Run a node until it is stopped. `words` are the arguments of `zattd`."""
     parser = settings.parser()
     try:
+        # Correct the mistakes that come from copying a command line, such as long dashes.
         words = meant_words(words, lambda: names_of(parser))
+        # `others` are the arguments that zattd does not know. They are options for the node.
         arguments, others = parser.parse_known_args(words)
         if others and not others[0].startswith("-"):
             parser.error(f"unrecognized arguments: {' '.join(others)}")
@@ -50,7 +56,7 @@ def run(words: list[str]) -> NoReturn:
             file=sys.stderr,
         )
     is_installed = True  # run as the command `raftnet node`, and not as node.py
-    run_node(_node_arguments(plan), is_installed, ZATT)
+    run_node(_node_arguments(plan), is_installed, ZATT)  # its port also serves zatt's protocol
 
 
 def _is_on_loopback(address: str) -> bool:
@@ -61,7 +67,7 @@ def _is_on_loopback(address: str) -> bool:
 def _node_arguments(plan: settings.Plan) -> list[str]:
     """Return the arguments of `raftnet node` for the planned node."""
     arguments = [plan.address]
-    if len(plan.founders) > 1:
+    if len(plan.founders) > 1:  # the cluster's first members, including this node
         arguments += ["--cluster", ",".join(plan.founders)]
     arguments += ["--data", os.path.join(plan.storage, directory_name(plan.address))]
     if plan.insecure:

@@ -1,4 +1,8 @@
-"""Converts a node's status and its list of members into the forms that zatt uses. No I/O."""
+"""Converts a node's status and its list of members into the forms that zatt uses. No I/O.
+
+zatt is an older replicated dictionary, whose interface raftnet offers. It writes a node as
+[host, port], and shows the list of members as the dictionary's key `cluster`.
+"""
 
 from typing import Any
 
@@ -36,10 +40,10 @@ def are_members(value: object, members: list[Node]) -> bool:
 
 
 def describe(status: NodeStatus, told: Statistics) -> Diagnostic:
-    """Return the answer to a `diagnostic` request, from a node's status and its statistics, `told`.
+    """Return the answer to a `diagnostic` request. `told` has the node's statistics.
 
-    The names in the answer are zatt's. `stats` counts, since the node's start, its reads, the
-    writes that it answered as the leader, and the entries of its log.
+    The names in the answer are zatt's. In `stats`, "read" and "write" count the reads and writes
+    that the node has answered since it started, and "append" is the index of its last log entry.
     """
     numbers = told.numbers
     addresses = {member.node_id: member.address for member in status.members}
@@ -68,12 +72,12 @@ def _leader_status(status: NodeStatus, statistics: Statistics) -> dict[str, Any]
     """Return a leader's replication progress for itself and each peer, and its pending requests."""
     leader = node_of(status.address)
     next_indexes = [[leader, status.last_index + 1]]
-    match_indexes = [[leader, status.stable_index]]
+    match_indexes = [[leader, status.stable_index]]  # the last entry that is durable on its disk
     for peer in statistics.peers:
         node = node_of(peer.address)
         next_indexes.append([node, peer.next_index or 0])
         match_indexes.append([node, peer.match_index or 0])
-    waiting_clients = {}
+    waiting_clients = {}  # by log index; all pending requests are shown at the last one
     pending_requests = statistics.numbers.get("requests_pending")
     if pending_requests:
         waiting_clients[status.last_index] = pending_requests

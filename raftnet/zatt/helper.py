@@ -54,7 +54,10 @@ class Helper:
                 print(f"zattd: {text}", file=sys.stderr, flush=True)
 
     def take(self, node: socket.socket) -> None:
-        """Start serving each connection that the node has passed on. Exit if the node has gone."""
+        """Start serving each connection that the node has passed on. Exit if the node has gone.
+
+        The node sends each connection over the socket `node`, as a file descriptor with one byte.
+        """
         while True:
             try:
                 data, descriptors, _, _ = socket.recv_fds(node, bufsize=1, maxfds=1)
@@ -84,7 +87,7 @@ class Helper:
         reader, writer = await asyncio.open_connection(sock=sock)
         try:
             request = await _read_request(reader)
-            if request is None:
+            if request is None:  # it is too large
                 self.say(f"refused a request larger than {REQUEST_BYTES_MAX} bytes")
                 await _write(writer, _TOO_LARGE)
                 writer.write_eof()
@@ -111,7 +114,7 @@ async def _read_request(reader: asyncio.StreamReader) -> bytes | None:
                 piece = await reader.read(_READ_BYTES)
             if not piece:
                 raise EOFError
-            if incoming.add(piece):
+            if incoming.add(piece):  # the MessagePack value is complete
                 return bytes(incoming.data)
     return None
 

@@ -2,6 +2,10 @@
 
 Each key is set completely or not at all. The import can be repeated after any failure, because keys
 that are already there are left alone.
+
+A *key* is a key of the dictionary, and its *name* is the cluster's key that stores it. The result
+sorts the keys by outcome: `written`, `same` (the cluster already had that value), `kept` (it has
+another value, which stays), and `refused` (the key or value cannot be stored).
 """
 
 from collections.abc import Mapping
@@ -48,6 +52,7 @@ def import_all(client: Client, data: Mapping[Any, Any], overwrite: bool) -> Impo
             to_write[name] = encoded
             keys[name] = key
 
+    # Leave out the keys that the cluster already has, unless they are to be overwritten.
     for name, _, existing in client.kv_list(stored.PREFIX):
         if name not in to_write:
             continue
@@ -78,7 +83,7 @@ def _put_if_absent(client: Client, name: bytes, data: bytes, key: object, result
     except StateRefusedError as error:
         if error.status != Status.CONFLICT:
             raise
-        if error.value == data:
+        if error.value == data:  # the refusal carries the existing value
             result.same.append(key)
         else:
             result.kept.append(key)

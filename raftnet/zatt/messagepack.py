@@ -23,7 +23,7 @@ from raftnet.errors import MalformedError
 DEPTH_MAX = 200  # how deeply lists and maps may be nested
 INT_MIN = -(2**63)
 INT_MAX = 2**64 - 1
-_CUT = "the data ends in the middle of a value"
+_TRUNCATED = "the data ends in the middle of a value"
 _DOUBLE = struct.Struct(">d")
 _SINGLE = struct.Struct(">f")
 # The forms of an integer, the shortest first: the mark, and the number of bytes after it.
@@ -92,8 +92,9 @@ def _pack(value: object, add: Callable[[bytes], None], depth: int) -> None:
 def _head(size: int, short_mark: int, short_end: int, marks: tuple[int, int, int]) -> bytes:
     """Return the shortest header of a string, bytes, list or map of this size.
 
-    A size below `short_end` is added to `short_mark`, and needs no further byte. `marks` are the
-    type's marks for a size of 1, 2 and 4 bytes. The first is 0 if the type has no such form.
+    A size below `short_end` fits into the mark itself, and is added to `short_mark`. A larger size
+    follows the mark, in 1, 2 or 4 bytes. `marks` has the type's mark for each of these three forms.
+    The first is 0 if the type has no form with 1 byte.
     """
     if size < short_end:
         return bytes((short_mark | size,))
@@ -139,15 +140,16 @@ def unpack_from(data: bytes, at: int, depth: int = DEPTH_MAX) -> tuple[object, i
     `depth` is the number of levels that may still be nested.
     """
     if at >= len(data):
-        raise MalformedError(_CUT)
+        raise MalformedError(_TRUNCATED)
     mark = data[at]
     extent = _extent(data, at)
     if extent is None:
-        raise MalformedError(_CUT)
+        raise MalformedError(_TRUNCATED)
+    # A scalar has `size` bytes from `begin` on. A list or map has `nested_count` values there.
     begin, size, nested_count = extent
     end = begin + size
     if end > len(data):
-        raise MalformedError(_CUT)
+        raise MalformedError(_TRUNCATED)
     if not nested_count and not _is_container(mark):
         return _scalar(mark, data[begin:end]), end
     if not depth:
@@ -159,7 +161,7 @@ def unpack_from(data: bytes, at: int, depth: int = DEPTH_MAX) -> tuple[object, i
             items.append(value)
         return items, end
     pairs: dict[object, object] = {}
-    for _ in range(nested_count // 2):
+    for _ in range(nested_count // 2):  # a map, whose keys and values were both counted
         key, end = unpack_from(data, end, depth - 1)
         value, end = unpack_from(data, end, depth - 1)
         if isinstance(key, (list, dict)):
@@ -184,7 +186,7 @@ def _scalar(mark: int, data: bytes) -> object:
             return data.decode()
         except UnicodeDecodeError:
             return data
-    if mark in _CONSTANTS:
+    if mark in _CONSTANTS:  # None, False or True
         return _CONSTANTS[mark]
     if mark in (0xC4, 0xC5, 0xC6):  # bytes
         return data
@@ -226,7 +228,7 @@ def _extent(data: bytes | bytearray, at: int) -> tuple[int, int, int] | None:
         return at + 1, mark & 0x1F, 0
     if mark == 0xC1:
         raise MalformedError("byte 0xc1 is not valid in MessagePack")
-    width = _LENGTHS.get(mark)
+    width = _LENGTHS.get(mark)  # the number of bytes of the length that follows the mark
     if width is None:  # a type with a fixed size
         return at + 1, _SIZES.get(mark, 0), 0
     begin = at + 1 + width
@@ -248,19 +250,20 @@ class Incoming:
     def __init__(self) -> None:
         self.data = bytearray()
         self._offset = 0  # where the next value begins, which may be a nested one
-        self._missing = 1  # how many values, including nested ones, are still expected
+        self._values_expected = 1  # how many values, including nested ones, are still expected
 
     def add(self, piece: bytes) -> bool:
         """Append a piece, and return whether the value is complete. No value is scanned twice."""
         data = self.data
         data += piece
-        while self._missing and self._offset < len(data):
+        while self._values_expected and self._offset < len(data):
             extent = _extent(data, self._offset)
-            if extent is None:
+            if extent is None:  # the header of the next value is incomplete
                 return False
+            # A list or map has the size 0. Its `nested_count` values are scanned in later turns.
             begin, size, nested_count = extent
             if begin + size > len(data):
                 return False
             self._offset = begin + size
-            self._missing += nested_count - 1  # this value has arrived, and announces others
-        return not self._missing
+            self._values_expected += nested_count - 1  # this value has arrived, and announces more
+        return not self._values_expected

@@ -7,8 +7,10 @@
     state       JSON: the term and the vote, which the import does not need
 
 This module writes nothing. A small dictionary has no `compact` yet. zatt treats its whole log as
-committed when it starts, so the whole log is applied here too. zatt never writes an empty file, or
-a `compact` without a `log`, so these are the remains of a failed copy, and count as damage.
+committed when it starts, so the whole log is applied here too.
+
+zatt never writes an empty file, or a `compact` without a `log`. Such files can only come from a
+failed copy, so they count as damage.
 """
 
 import os
@@ -49,7 +51,7 @@ def read(directory: str) -> Persisted:
         damage = "the file is missing"
     else:
         damage = _replay(log, data)
-    data.pop(CLUSTER, None)
+    data.pop(CLUSTER, None)  # zatt's list of its members, which is not imported
     if damage:
         damage = f"{os.path.join(directory, _LOG)} is damaged: {damage}"
     return Persisted(data, damage)
@@ -128,7 +130,7 @@ def _entry_count(head: bytes) -> int | None:
     """Return the number of entries that a log's header announces, or None if it is invalid."""
     if len(head) < _HEAD_BYTES:
         return None
-    mark = head[0]
+    mark = head[0]  # in MessagePack, the first byte gives the type
     if 0x90 <= mark <= 0x9F:  # a short array, with the count in the low 4 bits
         return mark & 0x0F
     if mark == 0xDC:  # an array with a 16-bit count

@@ -9,6 +9,8 @@ of `--config`, and the environment. The file is JSON, in either of the forms tha
 The second form does not say which node to start, and neither does a file that all nodes share. The
 node is then chosen by its id, by its address and port, or by its port alone. Failing that, it is
 the only listed node on this machine. An id counts only if no higher layer gives an address or port.
+The listed nodes are the *members*. The file lists them all. The command line and the environment
+list only the *remote* ones, without the node to start.
 
 Any other name in the file is an option of `raftnet node`. Invalid settings raise a MalformedError
 that says what to do.
@@ -38,8 +40,8 @@ HOST = "127.0.0.1"
 PORT = 5254
 STORAGE = "zatt.persist"
 _CONFIG_NAME = "conf"  # this file in the storage directory is read if no other file is named
-_ON = ("1", "true", "yes", "on")  # the values with which an environment variable is true
-_DEBUG = ("--log-level", "debug")
+_TRUE_WORDS = ("1", "true", "yes", "on")  # the values with which an environment variable is true
+_DEBUG_OPTION = ("--log-level", "debug")
 # Matches a comma before a closing bracket, which JSON forbids but zatt's examples have. It also
 # matches each whole string, as group 1, so that the commas inside strings are kept.
 _LAST_COMMA = re.compile(rb'("(?:[^"\\]|\\.)*"?)|,(?=\s*[\]}])')
@@ -58,11 +60,11 @@ class Layer:
     members: dict[str, str] = field(default_factory=dict)  # addresses by id, or by index from 0
     secrets: list[str] = field(default_factory=list)  # paths, the newest first
     has_ids: bool = False  # the keys of `members` are ids, and not indexes
-    has_own: bool = False  # `members` includes this node, and not only the remote ones
+    includes_own_node: bool = False  # `members` includes this node, and not only the remote ones
     others: list[str] = field(default_factory=list)  # further options of `raftnet node`
 
     @property
-    def says_which(self) -> bool:
+    def identifies_node(self) -> bool:
         """Whether the layer identifies the node to start, by an id, a host or a port."""
         return (self.node_id, self.host, self.port) != (None, None, None)
 
@@ -163,7 +165,8 @@ def read(
 
     # Each setting comes from the first layer that has it.
     layers = (from_arguments, from_file, from_environment)
-    identifying_layer = next((layer for layer in layers if layer.says_which), from_arguments)
+    # The identifying layer says which node to start, by an id, a host or a port.
+    identifying_layer = next((layer for layer in layers if layer.identifies_node), from_arguments)
     members_layer = next((layer for layer in layers if layer.members), from_arguments)
     if identifying_layer.node_id is not None:
         address = _address_of_id(from_file.members, identifying_layer.node_id, identifying_layer)
@@ -175,17 +178,18 @@ def read(
     secrets = from_arguments.secrets or from_file.secrets or from_environment.secrets
     insecure = next((layer.insecure for layer in layers if layer.insecure is not None), False)
 
-    # The node uses the last value of an option, so the environment comes first.
+    # Collect the options for `raftnet node`. It uses the last value of a repeated option, so the
+    # order is that of rising precedence: the environment, the file, the command line.
     options: list[str] = []
     if from_environment.debug and from_file.debug is None:
-        options += _DEBUG
+        options += _DEBUG_OPTION
     options += from_file.others
     if from_file.debug or from_arguments.debug:
-        options += _DEBUG
+        options += _DEBUG_OPTION
     options += others
     options += [f"--secret={path}" for path in secrets]
 
-    founders = sorted({address, *members_layer.members.values()})
+    founders = sorted({address, *members_layer.members.values()})  # the cluster's first members
     return Plan(address, founders, read_path(storage), insecure, options)
 
 
@@ -217,7 +221,8 @@ def _say(text: str) -> None:
 def _host_and_port(address: object, port: int | None) -> tuple[str | None, int | None]:
     """Return the host and the port from an address and a port setting; None for a missing one.
 
-    The address may be a host alone. If it includes a port, `port` takes precedence over that.
+    The address is a host alone, "HOST:PORT", or [host, port]. If it includes a port, `port` takes
+    precedence over that.
     """
     if not address:
         return None, port
@@ -262,7 +267,7 @@ def _own_address(layer: Layer, host: str | None, port: int | None) -> str:
     members = layer.members
     default_address = _address_with_defaults(host, port)
     is_complete = host is not None and port is not None
-    if is_complete or not layer.has_own:
+    if is_complete or not layer.includes_own_node:  # a list of only remote nodes cannot help
         return default_address
 
     matching: list[tuple[str, str]] = []  # each member's address, and its host
@@ -273,12 +278,13 @@ def _own_address(layer: Layer, host: str | None, port: int | None) -> str:
     candidates = [address for address, _ in matching]
     if default_address in candidates:
         return default_address
-    if len(candidates) > 1:
+    if len(candidates) > 1:  # keep only the members on this machine
         candidates = [address for address, member_host in matching if _is_here(member_host)]
     if len(candidates) == 1:
         return candidates[0]
     if not layer.has_ids and (host is not None or port is not None):
-        return default_address  # zatt adds the node itself to a list without ids
+        # A list without ids need not include this node, because zatt adds the node to it.
+        return default_address
     raise MalformedError(
         f"cannot tell which node to start ({_listed(members)}): add --id, or --address and --port"
     )
@@ -311,7 +317,7 @@ def _is_here(host: str) -> bool:
 def _address(host: str, port: int) -> str:
     """Return HOST:PORT in its normal spelling. Raises MalformedError.
 
-    One machine has several names, but the list of members is compared as text.
+    Addresses of members are compared as text, so "localhost" must become 127.0.0.1.
     """
     if host == "localhost":
         host = HOST
@@ -361,8 +367,8 @@ def _read_environment(environment: Mapping[str, str]) -> Layer:
         host=host,
         port=port,
         storage=environment.get("ZATT_STORAGE") or None,
-        debug=environment.get("ZATT_DEBUG", "").lower() in _ON,
-        insecure=environment.get("ZATT_INSECURE", "").lower() in _ON,
+        debug=environment.get("ZATT_DEBUG", "").lower() in _TRUE_WORDS,
+        insecure=environment.get("ZATT_INSECURE", "").lower() in _TRUE_WORDS,
         members=remotes,
         secrets=secrets,
     )
@@ -409,8 +415,9 @@ def _read_file(
     except OSError as error:
         raise MalformedError(f"{path}: {error.strerror}") from error
     try:
+        # zatt's examples have commas before closing brackets, which JSON forbids.
         without_last_commas = _LAST_COMMA.sub(rb"\1", text)
-        return _layer_of_json(read_json(without_last_commas, say, read_object))
+        return _layer_of_json(read_json(without_last_commas, say, pairs_hook=read_object))
     except MalformedError as error:
         raise MalformedError(f"{path}: {error}") from error
 
@@ -431,7 +438,7 @@ def _layer_of_json(settings: object) -> Layer:
     for name, value in settings.items():
         if name == "cluster":
             layer.members = _read_members(value)
-            layer.has_own = True
+            layer.includes_own_node = True  # the file lists all members, not only remote ones
             layer.has_ids = isinstance(value, dict)
         elif name == "storage":
             if not isinstance(value, str):
@@ -453,7 +460,7 @@ def _layer_of_json(settings: object) -> Layer:
             if not isinstance(value, bool):
                 raise MalformedError(f"{shown(name)} must be true or false, not {shown(value)}")
             setattr(layer, name, value)
-        elif value is not None and value is not False:
+        elif value is not None and value is not False:  # null and false leave the option out
             layer.others.append(_node_option(name, value))
     return layer
 
@@ -485,7 +492,7 @@ def _read_members(value: object) -> dict[str, str]:
         nodes = dict(enumerate(value))
     members = {}
     for name, node in nodes.items():
-        host, port = parse_address(read_founder(node))
+        host, port = parse_address(read_founder(node))  # from "HOST:PORT" or [host, port]
         members[str(name)] = _address(host, port)
     has_duplicates = len(set(members.values())) < len(members)
     if has_duplicates and isinstance(value, dict):

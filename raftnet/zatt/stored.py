@@ -10,6 +10,8 @@
 Here a *key* is a key of the dictionary, and its *name* is the cluster's key that stores it. A value
 is stored as JSON if it can be read back from JSON unchanged. Plain text that another client has
 stored is read as a string. The key `cluster` lists the members, and is not stored. No I/O.
+
+In a name, the *escape* `=` precedes a key that is not a string, or that itself starts with `=`.
 """
 
 import json
@@ -27,7 +29,8 @@ PREFIX = ZATT_PREFIX
 KEY_BYTES_MAX = WireConfig().queue_name_bytes_max - len(PREFIX)
 VALUE_BYTES_MAX = WireConfig().message_bytes_max
 _ESCAPE = "="  # precedes a key that is not a string, or is a string that starts with this character
-_PACKED = b"\xc1"  # precedes a value in MessagePack; neither UTF-8 nor MessagePack begins with it
+# Precedes a value in MessagePack. Neither UTF-8 nor MessagePack itself begins with this byte.
+_MESSAGEPACK_MARK = b"\xc1"
 _INT = re.compile(r"-?\d+")
 _Pair = tuple[object, object]
 
@@ -64,6 +67,7 @@ def _number_text(number: float) -> str:
     Equal numbers have the same text, because 1, 1.0 and True are the same key of a dict.
     """
     if isinstance(number, float):
+        # A whole number is written as an integer, if it is in the range of zatt's integers.
         fits_integer = number.is_integer() and messagepack.INT_MIN <= number < messagepack.INT_MAX
         if not fits_integer:
             return repr(float(number))
@@ -74,7 +78,8 @@ def _number_text(number: float) -> str:
 def key_of(name: bytes) -> object:
     """Return the key that is stored under a name.
 
-    Raises MalformedError if `key_name` cannot have made the name, as when another client has.
+    This reverses `key_name`. Raises MalformedError if no key has this name, which can happen if
+    another client has written it.
     """
     try:
         text = name[len(PREFIX) :].decode()
@@ -91,11 +96,11 @@ def key_of(name: bytes) -> object:
 
 def _parse_escaped_key(text: str) -> object:
     """Return the key whose name has this text after _ESCAPE. Raises ValueError."""
-    if text.startswith(_ESCAPE):
+    if text.startswith(_ESCAPE):  # a string that itself starts with the escape
         return text
     if text == "null":
         return None
-    if text.startswith("x"):
+    if text.startswith("x"):  # bytes, in hexadecimal
         return bytes.fromhex(text[1:])
     if _INT.fullmatch(text):
         return int(text)
@@ -109,7 +114,7 @@ def value_data(value: object) -> bytes:
     """
     if _is_json(value, messagepack.DEPTH_MAX):
         return json.dumps(value, ensure_ascii=False).encode()
-    return _PACKED + messagepack.pack(value)
+    return _MESSAGEPACK_MARK + messagepack.pack(value)
 
 
 def _is_json(value: object, depth: int) -> bool:
@@ -145,7 +150,7 @@ def read_value(data: bytes) -> object:
     Bytes that are neither MessagePack nor JSON are returned as a string if they are UTF-8, and
     otherwise unchanged. Damaged MessagePack is also returned unchanged.
     """
-    if data.startswith(_PACKED):
+    if data.startswith(_MESSAGEPACK_MARK):
         try:
             return messagepack.unpack(data[1:])
         except MalformedError:

@@ -8,14 +8,13 @@ from typing import NoReturn
 
 def main() -> NoReturn:
     """Run a node until it is stopped."""
-    # Exit quietly on a signal until the node installs its own handlers, as node.py does, because
-    # even the imports take a while.
+    # The imports take a while. Until the node installs its own handlers, exit quietly on a signal.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda number, frame: os._exit(0))
     from raftnet.loading import permanent_objects
 
     try:
-        with permanent_objects():
+        with permanent_objects():  # imports are faster without the garbage collector
             from raftnet.zatt.command import run
     except ModuleNotFoundError as error:
         if error.name not in ("fcntl", "resource", "termios"):  # the modules that Windows lacks

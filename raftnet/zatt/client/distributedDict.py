@@ -1,5 +1,8 @@
 """DistributedDict, a dictionary that is stored in a cluster.
 
+Each key of the dictionary is stored in a key of the cluster, called its *name* (stored.py).
+`cluster.call(address, function)` calls the function with the shared client for that cluster.
+
 This file has the same name as in zatt, because programs import it by that name.
 """
 # ruff: noqa: N999
@@ -15,7 +18,7 @@ from raftnet.zatt.cluster import Place
 from raftnet.zatt.diagnostic import Diagnostic, are_members
 
 _NOTHING: Any = object()  # stands for an absent key, or for an omitted default
-_GONE: Any = object()  # a default that `pop` returns, which _NOTHING cannot be
+_GONE: Any = object()  # a default for `pop`, which would take _NOTHING as "no default"
 _ABSENT = {"absent": True}  # the condition that a key does not exist
 _CLUSTER_IS_READ_ONLY = (
     "the key 'cluster' lists the cluster's members and is read-only: use "
@@ -32,7 +35,7 @@ def _plain(other: Any) -> Any:
     return other
 
 
-def _name_if_any(key: Any) -> bytes | None:
+def _stored_name_or_none(key: Any) -> bytes | None:
     """Return the name under which a key is stored, or None if zatt cannot have such a key."""
     try:
         return stored.key_name(key)
@@ -79,7 +82,7 @@ class DistributedDict(UserDict[Any, Any]):
         # The dictionary as it was last read. It answers reads while the policy allows no refresh.
         self._copy: dict[Any, Any] | None = None
         cluster.connect(self.server_address)
-        if not self._is_current:
+        if not self._always_reads_cluster:  # reads may use the local copy, so fill it
             self.refresh(force=True)
 
     # --- the whole dictionary
@@ -102,7 +105,7 @@ class DistributedDict(UserDict[Any, Any]):
         return self._copy or {}
 
     @property
-    def _is_current(self) -> bool:
+    def _always_reads_cluster(self) -> bool:
         """Whether every read goes to the cluster, so that one key can be read without the rest."""
         return type(self.refresh_policy) is RefreshPolicyAlways
 
@@ -158,11 +161,11 @@ class DistributedDict(UserDict[Any, Any]):
 
     def _find(self, key: Any) -> Any:
         """Return the value of a key, or _NOTHING if the key is absent."""
-        if not self._is_current:
+        if not self._always_reads_cluster:
             return self.data.get(key, _NOTHING)
         if key == stored.CLUSTER:
             return cluster.call(self.server_address, cluster.members)
-        name = _name_if_any(key)
+        name = _stored_name_or_none(key)
         if name is None:
             return _NOTHING
         item = cluster.call(self.server_address, lambda client: client.kv_get(name))
@@ -171,8 +174,8 @@ class DistributedDict(UserDict[Any, Any]):
         return stored.read_value(item.value)
 
     def _update_copy(self, changes: dict[Any, Any]) -> None:
-        """Apply this object's own writes to its local copy, if reads are answered from that."""
-        if self._copy is not None and not self._is_current:
+        """Apply this object's own writes to its local copy, if the policy lets reads use it."""
+        if self._copy is not None and not self._always_reads_cluster:
             self._copy |= changes
 
     def __getitem__(self, key: Any) -> Any:
@@ -217,7 +220,7 @@ class DistributedDict(UserDict[Any, Any]):
                 self.server_address, lambda client: client.kv_put(name, data, condition=_ABSENT)
             )
         except StateRefusedError as error:
-            if not error.version:
+            if not error.version:  # the key does not exist, so the refusal has another cause
                 raise
             data = error.value or b""  # the key exists, and the refusal carries its value
         value = stored.read_value(data)
@@ -234,9 +237,10 @@ class DistributedDict(UserDict[Any, Any]):
         """
         if key == stored.CLUSTER:
             raise MalformedError(_CLUSTER_IS_READ_ONLY)
-        name = _name_if_any(key)
+        name = _stored_name_or_none(key)
         data = None
         if name is not None:
+            # `take` deletes the key, and returns its stored value, or None if it was absent.
             data = cluster.call(self.server_address, lambda client: cluster.take(client, name))
         if self._copy is not None:
             self._copy.pop(key, None)

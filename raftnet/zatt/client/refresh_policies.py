@@ -1,7 +1,8 @@
 """Refresh policies, which decide when a DistributedDict reads from the cluster again.
 
 The dictionary calls `can_update()` at each read. If that returns False, the read is answered from
-the dictionary's local copy. Any object with that method can be used as a policy.
+the dictionary's local copy. Otherwise the read is *current*: the copy is first refreshed from the
+cluster. Any object with that method can be used as a policy.
 """
 
 import math
@@ -56,7 +57,7 @@ class RefreshPolicyTime:
         self.last_update = -math.inf  # the first read is current, as in zatt
 
     def can_update(self) -> bool:
-        """Return whether `delta` has passed since the last refresh, and if so, start it again."""
+        """Return whether `delta` has passed since the last refresh. If so, note this refresh."""
         delta = self.delta
         if callable(delta):
             delta = delta()
