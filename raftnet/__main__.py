@@ -1,6 +1,7 @@
 """The command `raftnet`, also run as `python3 -m raftnet`.
 
-It has the subcommands `node`, `cluster` and `web`, and all those of mqclient.py.
+It has the subcommands `node`, `cluster` and `web`, and all those of mqclient.py. Only the chosen
+program is imported. `permanent_objects` speeds that up by pausing the garbage collector.
 """
 
 import os
@@ -14,7 +15,7 @@ from raftnet.loading import permanent_objects
 def _exit_quietly_on_signals() -> None:
     """Make SIGINT and SIGTERM end the process with status 0.
 
-    This applies until the program installs its own handlers, because even its imports take a while.
+    The program's imports take a while. These handlers cover that time, until it installs its own.
     """
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda number, frame: os._exit(0))
@@ -33,7 +34,7 @@ def _run_node(words: list[str]) -> NoReturn:
             "raftnet: a node needs Linux, macOS or WSL; only the client commands and `raftnet "
             "web` run on this system"
         )
-    main(words, installed=True)
+    main(words, installed=True)  # started as `raftnet node`, and not as node.py
 
 
 def main() -> None:

@@ -16,7 +16,7 @@ _SIGNALS = [
 def cleanup_before_termination() -> Iterator[None]:
     """Turn SIGINT, SIGTERM and SIGHUP into an exception in the block, so that its cleanup runs.
 
-    The signal then has its usual effect, so a shell or systemd sees the usual exit status. A signal
+    The signal is then raised again, so a shell or systemd sees the usual exit status. A signal
     that is ignored, as under nohup, stays ignored. Outside the main thread, this does nothing.
     """
     received: list[int] = []
@@ -24,8 +24,8 @@ def cleanup_before_termination() -> Iterator[None]:
     def interrupt(number: int, frame: FrameType | None) -> None:
         if not received:  # `timeout` sends its signal twice, which must not stop the cleanup
             received.append(number)
-            # The process exits with this status if it is process 1 of a container, because the
-            # default action of a signal does not apply there.
+            # Usually the signal ends the process when it is raised again, below. Process 1 of a
+            # container survives that, and exits with this status, as a shell would report it.
             raise SystemExit(128 + number)
 
     previous_handlers = {}

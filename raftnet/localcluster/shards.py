@@ -1,4 +1,8 @@
-"""Joins local clusters into one sharded store, for `raftnet cluster --shards`, tools and tests."""
+"""Joins local clusters into one sharded store, for `raftnet cluster --shards`, tools and tests.
+
+Each cluster is one *shard* of the store, and shards are numbered from 1. The names of queues and
+keys are hashed into *slots*, and each slot belongs to one shard.
+"""
 
 from collections.abc import Sequence
 
@@ -9,13 +13,13 @@ from raftnet.localcluster.processes import LocalCluster
 
 
 def form_store(clusters: Sequence[LocalCluster]) -> list[dict]:
-    """Make the running clusters the shards of one store, and return a row for each shard.
+    """Make the running clusters the shards of one store, and return each shard's status.
 
-    The slots are rebalanced only if some shard has none, so a restart keeps the map.
+    The slots are rebalanced only if some shard has none, so a restart moves no data.
     """
     with Client(clusters[0].endpoint) as client:
         _, listed = shards.listed(client)
-        for number, cluster in enumerate(clusters[1:], 2):
+        for number, cluster in enumerate(clusters[1:], start=2):  # the first cluster is shard 1
             was_removed = number <= len(listed) and listed[number - 1].is_removed
             if was_removed:
                 continue

@@ -30,7 +30,8 @@ class WebProcess(NodeProcess):
     def __init__(self, cluster: LocalCluster, port: int) -> None:
         address = f"{HOST}:{port}"
         arguments = ["-s", ",".join(cluster.addresses), "--listen", address]
-        # If the nodes' data is in the default directory, the plots file keeps its default too.
+        # --plots names the file with the data of the dashboard's plots. It is kept beside the
+        # nodes' data, unless that is in the default directory.
         if cluster.directory != default_directory(cluster.addresses):
             arguments += ["--plots", os.path.join(cluster.directory, f"web-{port}.plots")]
         arguments += secret_options(cluster)
@@ -39,14 +40,14 @@ class WebProcess(NodeProcess):
     @property
     def command(self) -> list[str]:
         """The program and the arguments with which the process is started."""
-        if IS_CHECKOUT:
+        if IS_CHECKOUT:  # raftnet runs from its source tree, and not as an installed package
             return [sys.executable, _PROGRAM, *self.arguments]
         return python_command("raftnet", "web", *self.arguments)
 
     @property
     def command_line(self) -> str:
         """The command as it is typed into a shell, in any folder."""
-        if IS_CHECKOUT:
+        if IS_CHECKOUT:  # raftnet runs from its source tree, and not as an installed package
             program = ["python3", _PROGRAM]
         else:
             program = WEB_COMMAND.split()
