@@ -6,10 +6,11 @@ a request are independent, so a stale receipt does not affect the lease. If the 
 acknowledgements are repeated in a new one, which is harmless. After MOVED, they and the lease are
 routed like single calls. (MOVED says that the queue is now on another shard.)
 
-An acknowledgement is *confirmed* when its reply has arrived. While any is unconfirmed, the next
-call of the loop's thread or task waits for it, unless that call is for another shard. So does
-closing the client. To that end, each thread or task has a list `unsettled` of functions that run
-before its next call, and the pipeline *registers* its method `_settle` there.
+To *settle* a message is to ack, nack, release or reject it. An acknowledgement is *confirmed* when
+its reply has arrived. While any is unconfirmed, the next call of the loop's thread or task waits
+for it, unless that call is for another shard. So does closing the client. To that end, each thread
+or task has a list `unsettled` of functions that run before its next call, and the pipeline
+*registers* its method `_settle` there.
 
 blocking/acks.py and aio/acks.py add the I/O.
 """
@@ -33,7 +34,7 @@ from raftnet.wire import queuecommands, queueresults
 from raftnet.wire.commands import Status
 from raftnet.wire.queueresults import Outcome
 from raftnet.wire.requests import Reply
-from raftnet.wire.slots import FIRST_SHARD, slot_of, subjects_of
+from raftnet.wire.slots import EVERY_SLOT, slot_of, subjects_of
 
 # For speed, an ACK of one message and its usual result are prepared in advance.
 _RECEIPT = struct.Struct(">QQ")  # message id, delivery
@@ -60,20 +61,23 @@ class AckPipeline(abc.ABC):
         self, client: Any, held: HeldLeases, say: Callable[[str], None], queue: bytes
     ) -> None:
         self._client = client
-        self._slot = slot_of(queue)
+        self._slot = slot_of(queue)  # the hash bucket that decides the queue's shard
         self._held = held
         self._say = say
         self._process = this_process()
         self._unsent: list[LeasedMessage] = []
         self._sent: dict[int, list[LeasedMessage]] = {}  # by the sequence number of their ACK
-        # For the sequence number of each lease in flight, the list that receives its reply.
+        # The lease requests in flight, by sequence number. Each value is a list in which `confirm`
+        # expects that request's reply.
         self._leases: dict[int, list[Reply]] = {}
         self._moved: list[LeasedMessage] = []  # their ACK was refused with MOVED
-        # Deliveries that may be settled already, so that STALE does not mean a lost lease.
+        # The delivery numbers of messages that an earlier request may have settled. For these, the
+        # outcome STALE does not mean that the lease was lost.
         self._maybe_settled: set[int] = set()
-        # The thread or task that runs the loop. It is identified by its list `unsettled`.
-        self._owner: list[Any] = []
-        self._registered: list[Any] | None = None  # the `unsettled` list that contains `_settle`
+        # The list `unsettled` of the thread or task that runs the loop. Until `own` is called, this
+        # is a placeholder that belongs to no thread.
+        self._runner_list: list[Any] = []
+        self._registered_in: list[Any] | None = None  # the `unsettled` list that contains `_settle`
 
     def __bool__(self) -> bool:
         return bool(self._unsent or self._sent or self._moved) and self._process == this_process()
@@ -85,20 +89,20 @@ class AckPipeline(abc.ABC):
 
     def own(self) -> None:
         """Record that the calling thread or task now runs the loop."""
-        self._owner = self._client._caller.unsettled  # this list identifies the thread or task
+        self._runner_list = self._client._caller.unsettled  # identifies the thread or task
 
     def is_usable(self) -> bool:
         """Return whether the calling thread or task may send through this pipeline.
 
-        It must be the one that runs the loop, not in a forked child, and have no other requests
-        pending. For example, messages that a job has written to a stream must be enqueued before
-        the job is acknowledged.
+        It must be the one that runs the loop, and not in a forked child. Its list `unsettled` must
+        have no entry but this pipeline's. Another entry stands for unfinished requests, such as a
+        job's buffered enqueues, which must be executed before the job's acknowledgement.
         """
         unsettled = self._client._caller.unsettled
-        if unsettled is not self._owner:  # another thread or task runs the loop
+        if unsettled is not self._runner_list:  # each thread or task has its own list
             return False
         count = len(unsettled)
-        if unsettled is self._registered:  # one entry is this pipeline's own `_settle`
+        if unsettled is self._registered_in:  # one entry is this pipeline's own `_settle`
             return count == 1 and self._process == this_process()
         return count == 0 and self._process == this_process()
 
@@ -111,11 +115,12 @@ class AckPipeline(abc.ABC):
         routes = self._client._routes
         if routes.map is None:  # the cluster is not known to be sharded
             return False
-        # Each name in the command hashes to a slot, which one shard owns. The slot numbers above
-        # the constant FIRST_SHARD are special: they mean "all shards" or "no shard".
+        # Each name in the command hashes to a slot, which one shard owns. The numbers from
+        # EVERY_SLOT on have no single owner. A command with such a number, or without any name, is
+        # not known to go to another shard.
         slots = list(map(slot_of, subjects_of(command)))
         return bool(slots) and all(
-            slot <= FIRST_SHARD and routes.owner_of(slot) is not self._shard() for slot in slots
+            slot < EVERY_SLOT and routes.owner_of(slot) is not self._shard() for slot in slots
         )
 
     def add(self, message: LeasedMessage, maybe_settled: bool = False) -> None:
@@ -158,19 +163,21 @@ class AckPipeline(abc.ABC):
     ) -> None:
         """Submit the new acknowledgements to the session, and then the lease, whose reply is put in
         `replies`. Also make the next call of the loop's thread or task wait for them."""
-        if self._registered is not self._owner:  # not registered with this thread or task yet
+        # `_runner_list` is the list `unsettled` of the loop's thread or task.
+        if self._registered_in is not self._runner_list:
             self._unregister()
-            self._registered = self._owner
-            self._owner.append(self._settle)
+            self._registered_in = self._runner_list
+            self._runner_list.append(self._settle)
             self._client._pipelines.add(self)
         messages = self._unsent[:]  # a copy, because another thread may add to the list
         if messages:
-            # Ctrl-C can interrupt any call. So `len` is called here, and not between submitting the
-            # messages and removing them from `_unsent`.
+            # Count the messages first. Ctrl-C can strike at any function call, so there must be no
+            # call between the return of `submit` and the `del`.
             count = len(messages)
             self._sent[session.submit(_encode_ack(messages))] = messages
             del self._unsent[:count]
         if lease is not None and replies is not None:
+            # `submit` returns the request's sequence number, by which `_read` finds `replies`.
             self._leases[session.submit(lease.command)] = replies
 
     def _read(self, session: ClientSession) -> None:
@@ -180,10 +187,12 @@ class AckPipeline(abc.ABC):
             for sequence, result in enumerate(reply.results or (), reply.first_sequence):
                 results[sequence] = result
 
-        # Each lease gets its result as a reply of its own. The other results are those of ACKs.
+        # For each lease request, `_leases` has the list in which `confirm` expects the reply.
         for sequence in self._leases.keys() & results.keys():
             replies = self._leases.pop(sequence)
-            replies.append(Reply(sequence, 1, None, [results.pop(sequence)]))  # of one command
+            # Reply(first_sequence, count, first_message_id, results)
+            replies.append(Reply(sequence, 1, None, [results.pop(sequence)]))
+        # The remaining results are those of ACKs.
         for sequence, result in results.items():
             messages = self._sent[sequence]
             if result == _ONE_DONE and len(messages) == 1:  # a fast path for the usual result
@@ -212,30 +221,40 @@ class AckPipeline(abc.ABC):
         return Command(_encode_ack(messages), read)
 
     def _note_confirmed(self, message: LeasedMessage, is_stale: bool) -> None:
-        """Record a message's confirmed acknowledgement. Report a stale receipt as a lost lease,
-        unless the message may have been settled before."""
-        message.note_end(is_stale)
+        """Record that a message's acknowledgement is confirmed.
+
+        A stale receipt is reported as a lost lease. It is not reported if an earlier request may
+        have settled the message, because that makes the receipt stale too.
+        """
+        message.note_end(is_stale)  # sets `message.settled`, and `message.lost` if it is stale
         if message.delivery in self._maybe_settled:
             self._maybe_settled.remove(message.delivery)
         elif is_stale:
             self._held.report_lost(message)
 
     def _forget_session(self, was_interrupted: bool = False) -> None:
-        """Mark the unanswered acknowledgements as unsent, so that a new session repeats them.
-        `was_interrupted` says that an exception such as Ctrl-C has ended the old session."""
+        """Mark all unconfirmed acknowledgements as unsent, so that a new session repeats them.
+
+        `was_interrupted` says that an exception such as Ctrl-C has ended the old session. A stale
+        receipt in the repeat is then not reported as a lost lease.
+        """
         messages = []
         for batch in (self._moved, *self._sent.values()):
             messages += batch
         self._moved = []
-        if was_interrupted:  # if they were executed, the repeat will find their receipts stale
+        if was_interrupted:
+            # Ctrl-C may have come in the middle of `_submit`, so include the unsent ones too.
             self._maybe_settled.update(message.delivery for message in messages + self._unsent)
         self._unsent[:0] = messages
         self._sent.clear()
-        self._leases.clear()
+        self._leases.clear()  # the old session's lease requests will get no reply
 
     def _give_up(self, error: RaftnetError) -> None:
-        """Give up the acknowledgements that have failed with this error, and report them. Their
-        messages are no longer held, so the leases expire."""
+        """Give up the unconfirmed acknowledgements after this error, and report them.
+
+        The failed session has put them back into `_unsent`. Their messages are no longer held, so
+        the leases expire.
+        """
         messages, self._unsent = self._unsent, []
         if not self:  # no unconfirmed acknowledgement is left
             self._unregister()
@@ -262,7 +281,7 @@ class AckPipeline(abc.ABC):
     def _unregister(self) -> None:
         """Remove this pipeline from the thread's or task's list `unsettled`, and from the client.
         Later calls, and closing the client, then no longer wait for it."""
-        registered, self._registered = self._registered, None
+        registered, self._registered_in = self._registered_in, None
         if registered is not None:
             registered.remove(self._settle)
             self._client._pipelines.discard(self)

@@ -3,7 +3,7 @@
 A message's *turn* lasts from when the loop yields it until the program asks for the next message.
 By default a message is acknowledged at the end of its turn, unless its `with` block is open or the
 program gives it back. With `auto_ack` off the program settles every message, and the loop waits
-while `prefetch` of them are unsettled. The caller extends the leases in `held`, and calls `leave`
+while `prefetch` of them are unsettled. The client extends the leases in `held`, and calls `leave`
 when the loop ends, however that happens: a closed generator cannot send anything.
 
 The loop does not wait for the acknowledgement of a quick job (acks.py), whether the next turn or
@@ -14,7 +14,8 @@ The loop outlasts transient errors (retrying.py). A timeout ends it only if no n
 answered any of its requests.
 
 The loop's methods are generators. They yield requests for the client to send, and Items for the
-program. `Items([None])` asks the client to pause briefly. The *program* is the user's code.
+program. `Items([None])` asks the client to pause briefly. The *program* is the user's code. An
+acknowledgement is *unconfirmed* until its reply arrives.
 """
 
 import functools
@@ -77,8 +78,8 @@ class ConsumeLoop:
             raise MalformedError(f"auto_ack must be True or False, not {auto_ack!r}")
         self.held = HeldLeases(lease_ms / 1000, say)
         self.lease_s = lease_ms / 1000
-        self.extend_every_s = lease_ms / 1000 / EXTENDS
-        self._caller = caller
+        self.extend_every_s = lease_ms / 1000 / EXTENDS  # EXTENDS times within one lease
+        self._caller = caller  # the client's state for the calling thread or task
         self._queue = queue
         self._prefetch = prefetch
         self._wait_s: float | None = None
@@ -90,12 +91,15 @@ class ConsumeLoop:
         self._auto_ack = auto_ack
         self._ending = ending
         self._retries = RetryRule(caller.client_state.routes, say)
-        self._was_answered = False  # whether any node has answered this loop
+        self._has_reached_cluster = False  # whether any node has answered this loop
         self._has_warned = False  # whether the warning about a full prefetch was given
         self._acks: AckPipeline
         self._current: LeasedMessage | None = None  # the message whose turn it is
-        self._quick_until = 0.0  # by `clock`: until then, the current job counts as quick
-        self._fresh_until = 0.0  # by `clock`: until then, the batch's leases are not in doubt
+        # The loop may continue without waiting for an acknowledgement only before both of these
+        # times, by `clock`. `_quick_until` is QUICK_S after the start of the current job. Until
+        # `_leases_safe_until`, the most recently leased messages cannot have lost their leases.
+        self._quick_until = 0.0
+        self._leases_safe_until = 0.0
         self._is_drained = False  # whether the last lease got fewer messages than it asked for
 
     @property
@@ -106,13 +110,13 @@ class ConsumeLoop:
         return self.extend_every_s
 
     def steps(self, acks: AckPipeline) -> LoopSteps[None]:
-        """Yield Items of one message each. An Item of None asks the caller to wait for a change in
-        `held`, for FULL_WAIT_S at most."""
-        # The batch size doubles after each success. It starts at 1 so that a message that crashes
-        # every consumer affects no others: each lease that expires counts as an attempt.
+        """Run the loop, and yield each message as `Items([message])`. `Items([None])` asks the
+        client to pause until `held` changes, for FULL_WAIT_S at most."""
+        # The batch size doubles in each round. It starts at 1 so that a message that crashes every
+        # consumer affects no others: each lease that expires counts as an attempt.
         batch_size = 1
         self._acks = acks
-        acks.own()
+        acks.own()  # tell the pipeline that this thread or task runs the loop
         while True:
             if self._auto_ack:
                 room = self._prefetch
@@ -127,8 +131,9 @@ class ConsumeLoop:
                 # Before the next job starts, earlier acknowledgements must at least be sent.
                 # `acks` is true while any of them is unconfirmed.
                 if acks and not self._stopped():
-                    is_posted = self._may_skip_confirming() and acks.post()
-                    if not is_posted:
+                    # `post` sends without waiting for replies, and is false if some remain unsent.
+                    are_all_sent = self._may_skip_ack_wait() and acks.post()
+                    if not are_all_sent:
                         yield from self._confirm()
                 if self._stopped():
                     break
@@ -144,58 +149,64 @@ class ConsumeLoop:
 
     def _turn(self, message: LeasedMessage) -> LoopSteps[None]:
         """Yield one message to the program. Afterwards acknowledge it, unless the program has
-        settled it, or has to."""
+        settled it or is responsible for settling it."""
         message._yielded = True
         if not self._auto_ack:  # the program settles it, perhaps by its receipt alone
-            message._handed_over = True
+            message._handed_over = True  # `leave` does not give such a message back
             self._caller.client_state.handed_over[message.id, message.delivery] = message
         else:
             self._current = message
             message._ack_in_loop = self._ack_after_block  # called at the end of its `with` block
             self._quick_until = clock() + QUICK_S
+            # The client sets this flag if the program settles a message by its bare receipt.
             self._caller.used_receipt = False
         yield Items([message])
         self._end_turn()
-        self._acks.own()  # another thread or task may have asked for this turn
-        if not self.claim(message):
+        # The program may have continued the loop from another thread or task. Tell the pipeline
+        # which one runs the loop now.
+        self._acks.own()
+        if not self.claim(message):  # the loop is not the one to acknowledge this message
             return
         if self._ending is leases.ack and self._acks.is_usable():
-            self._acks.add(message, self._is_maybe_settled(message))
+            self._acks.add(message, self._program_may_have_settled(message))
             return
         yield from self._retrying(lambda: self._ending(message))
         # If the loop was stopped before the reply came, the message may be settled all the same.
         # So stop holding it in any case, or `leave` would give it back.
         self.held.drop(message)
-        if message.lost and not self._is_maybe_settled(message):
+        if message.lost and not self._program_may_have_settled(message):
             self.held.report_lost(message)
 
-    def _is_maybe_settled(self, message: LeasedMessage) -> bool:
+    def _program_may_have_settled(self, message: LeasedMessage) -> bool:
         """Return whether the program may have settled the message itself, by a receipt or through
         the message object. A stale receipt then does not mean that the lease was lost."""
         return self._caller.used_receipt or bool(message._settled_by)
 
     def _end_turn(self) -> None:
-        """End the current message's turn. If its `with` block ends later, the block sends an
-        ordinary acknowledgement instead of using this loop's pipeline."""
+        """Detach the current message from this loop, because its turn is over. If its `with` block
+        ends later, the block sends an ordinary acknowledgement instead of using the pipeline."""
         if self._current is not None:
-            self._current._ack_in_loop = None
+            self._current._ack_in_loop = None  # remove the block's callback, `_ack_after_block`
             self._current = None
 
-    def _may_skip_confirming(self) -> bool:
+    def _may_skip_ack_wait(self) -> bool:
         """Return whether the program may continue before the acknowledgements are confirmed.
 
         It may if the current job was quick, and the leases of its batch are so recent that they
         cannot have expired.
         """
         now = clock()
-        return now < self._quick_until and now < self._fresh_until and self._acks.is_usable()
+        return now < self._quick_until and now < self._leases_safe_until and self._acks.is_usable()
 
     def _ack_after_block(self, message: LeasedMessage) -> bool:
-        """Send the acknowledgement at the end of a `with` block, without waiting for the reply. If
-        the reply must be waited for, send nothing and return False."""
-        if not self._may_skip_confirming():
+        """Send the acknowledgement at the end of a `with` block, without waiting for the reply.
+
+        Returns False, and sends nothing, if the reply must be waited for.
+        """
+        if not self._may_skip_ack_wait():
             return False
-        self._acks.add(message, self._is_maybe_settled(message))
+        # If the program has settled the message, the pipeline must not report a lost lease.
+        self._acks.add(message, self._program_may_have_settled(message))
         self._acks.post()
         return True
 
@@ -210,9 +221,12 @@ class ConsumeLoop:
         it is giving back."""
         if message.settled or not self._auto_ack:
             return False
-        # Set the mark before the check, because another thread may be entering the block right now.
+        # Another thread may be entering the `with` block right now. It sets `_in_block` and then
+        # reads `_auto_acked`. This does the reverse, so at least one of the two sees the other.
         message._auto_acked = True
-        # `_settled_by` names the method that the program has called, such as "nack", or is empty.
+        # `_settled_by` is the method that the program has called, such as "nack", or is empty. The
+        # message is not settled, so that call has not succeeded yet. If it was "ack", the loop
+        # repeats it.
         if message._in_block or message._settled_by not in ("", "ack"):
             message._auto_acked = False
         return message._auto_acked
@@ -243,7 +257,8 @@ class ConsumeLoop:
         """Lease up to `count` messages, add them to `held`, and return them. Returns an empty list
         if none arrives within `wait_s`, or the loop is stopped."""
         # While acknowledgements are unconfirmed, a lease request cannot wait for messages. If the
-        # queue was just drained, it would probably get nothing. So confirm them first.
+        # queue was just drained, it would probably get nothing. So confirm them first, unless some
+        # are unsent: those need a request anyway, and the lease can share it.
         if self._is_drained and self._wait_s != 0 and not self._acks.has_unsent:
             yield from self._confirm()
         deadline = None
@@ -255,11 +270,12 @@ class ConsumeLoop:
                 left_s = dequeues.WAIT_PIECE_S  # the longest wait of one request
             else:
                 left_s = max(deadline - now, 0.0)
-            # The loop's first request does not wait, because a wait adds to its time limit. A
-            # request that carries acknowledgements does not wait, because that would delay their
-            # replies.
+            # A wait adds to the request's time limit. So do not wait until the cluster has answered
+            # once, or an unreachable cluster would be reported late. Do not wait either if the
+            # request follows unconfirmed acknowledgements (`_acks` is true), because that would
+            # delay their replies.
             wait_s = 0.0
-            if self._was_answered and not (self._acks and self._acks.is_usable()):
+            if self._has_reached_cluster and not (self._acks and self._acks.is_usable()):
                 wait_s = min(left_s, dequeues.WAIT_PIECE_S)
             lease = functools.partial(
                 leases.lease_once,
@@ -269,26 +285,31 @@ class ConsumeLoop:
                 count,
                 wait_s,
                 self._consumer,
-                self._after_acks,
+                self._send_after_acks,  # a function that wraps the lease request
             )
             result = yield from self._retrying(lease)  # None if the loop was stopped
             messages = result or []
             if messages or self._stopped() or not left_s:
                 for message in messages:
                     self.held.add(message)
-                self._fresh_until = now + self.extend_every_s  # the leases are safe until then
+                self._leases_safe_until = now + self.extend_every_s
                 self._is_drained = len(messages) < count
                 return messages
 
-    def _after_acks(self, lease: Command) -> Command | Confirm:
-        """Return the step that sends a lease. If acknowledgements are unconfirmed and the lease
-        does not wait, it follows them in their session."""
-        lease = lease._replace(resumes=self._resumes)
-        if self._acks and self._acks.is_usable() and not lease.wait_s:
-            return Confirm(lease, self._resumes)
-        return lease
+    def _send_after_acks(self, request: Command) -> Command | Confirm:
+        """Return what the loop must yield to send this lease request.
 
-    def _resumes(self, error: NoAnswerError, shard: Nodes) -> bool:
+        Normally that is the request itself. If acknowledgements are unconfirmed, it is a Confirm,
+        which waits for them and sends the request after them in their session. A request that waits
+        for messages is sent alone, because it would delay their replies.
+        """
+        request = request._replace(resumes=self._keeps_asking)
+        # `_acks` is true while any is unconfirmed, and usable if this thread may send through it.
+        if self._acks and self._acks.is_usable() and not request.wait_s:
+            return Confirm(request, self._keeps_asking)
+        return request
+
+    def _keeps_asking(self, error: NoAnswerError, shard: Nodes) -> bool:
         """Return whether to keep asking this shard for the outcome of a timed-out request."""
         # The retry rule takes a command, and only looks at its queue. This DESCRIBE is never sent.
         return not self._stopped() and self._retries.resumes(
@@ -304,21 +325,22 @@ class ConsumeLoop:
             try:
                 if isinstance(operation, Generator):
                     result = yield from operation
-                else:  # a single request; `resumes` lets it continue after a timeout
-                    result = yield operation._replace(resumes=self._resumes)
+                else:  # a single request; after a timeout, the client calls the function `resumes`
+                    result = yield operation._replace(resumes=self._keeps_asking)
             except (NoAnswerError, RefusedError) as error:
                 if not is_transient(error):
                     raise
                 if self._stopped():
                     return None
-                if not self._was_answered and isinstance(error, NoAnswerError):
+                if not self._has_reached_cluster and isinstance(error, NoAnswerError):
                     raise  # no node has ever answered this loop
                 pause_s = self._retries.pause_after(error, pause_s)
             else:
-                self._was_answered = True
+                self._has_reached_cluster = True
                 return result
+            # The error was a refusal, which is an answer too, or this flag is set already.
+            self._has_reached_cluster = True
             retry_at = clock() + pause_s
-            self._was_answered = True  # a refusal is an answer too
             while clock() < retry_at:
                 yield Items([None])
                 if self._stopped():

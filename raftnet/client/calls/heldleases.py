@@ -25,13 +25,14 @@ class HeldLeases:
     """Messages from their lease until they are settled. `say` gets a line for each lost lease."""
 
     def __init__(self, lease_s: float, say: Callable[[str], None]) -> None:
-        self.on_change: Callable[[], None] = lambda: None  # called in any thread
+        self.on_change: Callable[[], None] = lambda: None  # `drop` calls it, in any thread
         self._lease_s = lease_s
         self._say = say
-        # Both dicts are by (id, delivery). `_of_loop` keeps the messages alive until the loop ends.
-        # A message that outlives its loop is held only as long as the program refers to it.
+        # `_held` has the messages whose leases are extended, by (message id, delivery number). Its
+        # references are weak. `_strong_references` has the same messages until the loop ends. After
+        # that, a lease is extended only while the program refers to its message.
         self._held = weakref.WeakValueDictionary[tuple[int, int], LeasedMessage]()
-        self._of_loop: dict[tuple[int, int], LeasedMessage] = {}
+        self._strong_references: dict[tuple[int, int], LeasedMessage] = {}
         self._stale: set[str] = set()  # receipts that the last extension found stale
         self._settling: set[str] = set()  # receipts that were being settled in the last round
         self.has_failed = False  # an extension of the last round has failed
@@ -51,13 +52,14 @@ class HeldLeases:
     def add(self, message: LeasedMessage) -> None:
         """Hold a message that was just leased."""
         key = message.id, message.delivery
-        self._held[key] = self._of_loop[key] = message
+        self._held[key] = self._strong_references[key] = message
         message._on_settled = self.drop  # called when the message is settled
 
     def drop(self, message: LeasedMessage) -> None:
         """Stop extending a message's lease."""
         key = message.id, message.delivery
-        self._of_loop.pop(key, None)
+        # `_held` has weak references; `_strong_references` keeps its messages alive in the loop.
+        self._strong_references.pop(key, None)
         self._held.pop(key, None)
         self.on_change()
 
@@ -66,7 +68,8 @@ class HeldLeases:
         none.
 
         Three kinds of message stay held: those whose `with` block is open, those that were handed
-        over to the program with auto_ack=False, and those whose acknowledgement is in flight.
+        over to the program with auto_ack=False, and those whose acknowledgement is in flight. The
+        last kind is marked as `settled` already, but stays held until the reply arrives.
         """
         to_give_back = [
             message
@@ -76,7 +79,9 @@ class HeldLeases:
         for message in to_give_back:
             message._auto_acked = False  # the loop will not acknowledge it after all
             self.drop(message)
-        self._of_loop.clear()  # from now on, only the program keeps a held message alive
+        # `_held` has weak references. From now on, a message leaves it once the program no longer
+        # refers to it.
+        self._strong_references.clear()
         if not to_give_back:
             return None
         return _give_back(to_give_back)
@@ -84,12 +89,14 @@ class HeldLeases:
     def extensions(self) -> list[Command[None]]:
         """Begin a round, and return the commands that extend all leases. Call this several times
         within the duration of a lease."""
-        # After a failure, the next round follows quickly. An ack that was in flight in the last
-        # round may then still get its answer, so it does not count as abandoned.
+        # A message is abandoned if the program's ack or nack has been unanswered for a whole round.
+        # Its lease is then no longer extended. Skip that check if the last round's extension has
+        # failed: this round then comes early, so the answer may still arrive.
         if not self.has_failed:
             self._drop_abandoned()
         self.has_failed = False
         messages = self.messages()
+        # A lease counts as lost only if its receipt is stale in two rounds in a row.
         stale_before, self._stale = self._stale, set()
         return [
             self._extension(messages[start : start + _RECEIPTS_MAX], stale_before)

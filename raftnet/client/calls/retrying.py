@@ -1,4 +1,4 @@
-"""RetryRule: which errors a consumer outlasts. Worker pools and consume() loops share it.
+"""RetryRule: which errors a consumer retries. Worker pools and consume() loops share it.
 
 A request that has timed out may have been executed. It is *resumed*: sent again in the same
 session, so that it is executed at most once. With a new request instead, the messages of the first
@@ -37,7 +37,8 @@ _TRANSIENT_LIMITS = {"leases_max", "waiters_max"}
 
 
 def is_transient(error: NoAnswerError | RefusedError) -> bool:
-    """Return whether the error ends by itself or by a repair, without a change to the consumer."""
+    """Return whether the same request may succeed later: after an election, for example, or once an
+    operator has freed disk space."""
     return (
         isinstance(error, NoAnswerError)
         or error.code in _TRANSIENT_CODES
@@ -72,7 +73,8 @@ class RetryRule:
         for subject in subjects_of(command[OPERATION_AT:]):
             if self._routes.owner_of(slot_of(subject)) is not shard:
                 return False
-        self.pause_after(error, last_pause_s=0.0)  # only for its report
+        # This reports the outage. It does not sleep, and the pause that it returns is not needed.
+        self.pause_after(error, last_pause_s=0.0)
         return True
 
     def pause_after(self, error: NoAnswerError | RefusedError, last_pause_s: float) -> float:
@@ -81,7 +83,8 @@ class RetryRule:
         if isinstance(error, RefusedError):
             self.report(f"{error}; retrying")
             return min(max(2 * last_pause_s, PAUSE_S_MIN), PAUSE_S_MAX)
-        # If the token was refused or the cluster replaced, the next request raises that error.
+        # Report nothing if the token was refused or the cluster was replaced. The next request
+        # raises that error anyway.
         if is_shut_out(error.__cause__):
             return 0.0
         if error.problem:

@@ -25,8 +25,8 @@ from raftnet.wire.requests import Reply
 
 _TAKING = select(lambda row: row.takes)
 _HIGHEST_PRIORITY = MachineConfig().priorities - 1
-_PIECE_BYTES = WireConfig().message_bytes_max  # a request has room for twice this
-_PIECE_COUNT = MachineConfig().redrive_count_max
+_BATCH_BYTES_MAX = WireConfig().message_bytes_max  # a request has room for twice this
+_BATCH_MESSAGES_MAX = MachineConfig().redrive_count_max
 _REASON = "the call that leased it was cancelled"
 
 
@@ -62,8 +62,8 @@ def can_adopt(request: Command, taken: Command) -> bool:
 
 
 def give_back(taken: Command, payload: bytes) -> Steps[None]:
-    """Return the messages that a dequeue or lease took to their queue, in order. `payload` is the
-    result of the command `taken`."""
+    """Put the messages of a cancelled dequeue or lease back into their queue, in order. `payload`
+    is the result of that command, `taken`."""
     if taken.command[OPERATION_AT] != Operation.DEQUEUE:  # a lease
         leased = read_leased(Status.OK, payload)
         receipts = [message.receipt for message in leased]
@@ -74,15 +74,15 @@ def give_back(taken: Command, payload: bytes) -> Steps[None]:
     put_back: Callable[[bytes, list[str | bytes]], Command] = _put_first
     is_topic = yield from _is_topic(queue)
     if is_topic:  # a plain enqueue would publish the messages to the subscribers
-        first_id, _ = messages[0]
-        put_back = partial(_move_in, first_id)
+        first_id, _ = messages[0]  # only used to name a temporary queue
+        put_back = partial(_put_back_into_topic, first_id)
 
     # Enqueue the bodies in batches that fit into one request.
     batch: list[str | bytes] = []
     batch_bytes = 0
     for _, body in messages:
-        would_be_too_large = batch and batch_bytes + len(body) > _PIECE_BYTES
-        if len(batch) == _PIECE_COUNT or would_be_too_large:
+        would_be_too_large = batch and batch_bytes + len(body) > _BATCH_BYTES_MAX
+        if len(batch) == _BATCH_MESSAGES_MAX or would_be_too_large:
             yield put_back(queue, batch)
             batch = []
             batch_bytes = 0
@@ -119,11 +119,12 @@ def _put_first(queue: bytes, messages: list[str | bytes]) -> Command:
     )
 
 
-def _move_in(first_id: int, topic: bytes, messages: list[str | bytes]) -> Command:
-    """Return the command that puts messages back into a topic's own queue.
+def _put_back_into_topic(first_id: int, topic: bytes, messages: list[str | bytes]) -> Command:
+    """Return the command that puts messages back into a topic, a queue with subscribers.
 
-    An enqueue would publish them again, so one transaction puts them into a temporary queue and
-    redrives them from there. `first_id` makes that queue's name unique.
+    An enqueue would copy them to the subscribers. So one transaction enqueues them in a temporary
+    queue, and redrives them from there. `first_id`, the id of the first dequeued message, makes the
+    temporary queue's name unique.
     """
     # The name begins with the topic's name, because the client's token may be limited to a prefix.
     # A name has at most 255 bytes, so a long one is cut to leave room for the suffix.
