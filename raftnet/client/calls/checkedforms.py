@@ -1,4 +1,4 @@
-"""Forms of commands whose stored reply shows whether it fits a repeat.
+"""Forms of commands that show whether a stored reply belongs to a different command.
 
 If an HTTP request repeats an Idempotency-Key, the node returns the reply that it has stored for
 that key. The node does not check that the command is the same. So the client sends such a command
@@ -13,7 +13,8 @@ command's own reader can decode the reply. Stored replies in the plain form are 
 because raftnet 0.3.0 stores those.
 
 A change of a key returns its version, which has 8 bytes like the id that a plain ENQUEUE returns.
-The final DESCRIBE shows that a reply is in the checked form, where 8 bytes cannot be an id.
+In the checked form, an enqueue's result is longer, so the two cannot be confused. The final
+DESCRIBE shows that a reply is in that form.
 
 A *piece* is a command without its length prefix, so its first byte is the number of its operation.
 LISTS are the operations of transactions.
@@ -38,20 +39,19 @@ _FILL_REPLY = select(lambda row: row.memory is Memory.TAKES)
 _COUNT = struct.Struct(">I")
 _COUNT_AND_FIRST_ID = struct.Struct(">IQ")
 _ID_BYTES = 8
-# The result of settling four receipts. It has the length of an id, and must not be taken for one.
-_FOUR_OUTCOMES = queueresults.encode_outcomes_result(bytes(4))
+# The result of an ACK of four receipts: a count, and four times the outcome DONE.
+_ACK_RESULT_OF_ID_SIZE = queueresults.encode_outcomes_result(bytes(4))
 
 
 def checked_form(command: bytes) -> bytes:
-    """Return the form of a command whose stored reply can be checked, or the command itself if that
-    form would be too large."""
+    """Return a command's checked form, or the command itself if that form would be too large."""
     piece = command[OPERATION_AT:]
     if piece[0] in LISTS:
         form = _checked_transaction(piece)
     elif piece[0] == Operation.CONFIGURE:
         form = commands.encode_execute([command, _describe(piece)])
-    else:
-        form = _listing_ids(piece)
+    else:  # among the other commands, only ENQUEUE has a checked form
+        form = _as_enqueue_with(piece)
     if len(form) > _COMMAND_BYTES_MAX:
         return command
     return form
@@ -76,8 +76,9 @@ def plain_reply(command: bytes, reply: Reply) -> Reply:
     return Reply(reply.first_sequence, reply.count, results=[(Status.OK, payload)])
 
 
-def _listing_ids(piece: bytes) -> bytes:
-    """Return the command for a piece, with ENQUEUE_WITH in the place of ENQUEUE."""
+def _as_enqueue_with(piece: bytes) -> bytes:
+    """Return the command for a piece. An ENQUEUE becomes an ENQUEUE_WITH; any other is
+    unchanged."""
     if piece[0] != Operation.ENQUEUE:
         return encode_counted(piece)  # adds the length prefix
     return queuecommands.encode_enqueue_with(*commands.decode_enqueue(piece))
@@ -90,8 +91,9 @@ def _first_id(enqueue: bytes, payload: bytes) -> bytes:
     Raises MalformedError unless a result of ENQUEUE_WITH lists a new id for each message of
     `enqueue`.
     """
-    # A single id is already the plain form. The result of an ACK of four receipts is as long.
-    if len(payload) == _ID_BYTES and payload != _FOUR_OUTCOMES:
+    # A single id is already the plain form. But the stored reply may be that of another command. A
+    # successful ACK of four receipts also returns 8 bytes, and must not pass as an id.
+    if len(payload) == _ID_BYTES and payload != _ACK_RESULT_OF_ID_SIZE:
         return payload
     _, offset = take_name(enqueue)  # the number of messages follows the queue's name
     (count,), _ = take(_COUNT, enqueue, offset)
@@ -108,29 +110,33 @@ def _checked_transaction(transaction: bytes) -> bytes:
     """Return the transaction with its enqueues as ENQUEUE_WITH. If it changes keys, add a final
     DESCRIBE, provided that there is room for it."""
     conditions, pieces = transactions.decode_list(transaction)
-    forms = [_listing_ids(piece) for piece in pieces]
+    forms = [_as_enqueue_with(piece) for piece in pieces]
     changed_keys = [take_name(piece)[0] for piece in pieces if piece[0] in _CHANGE_KEYS]
     operations = (piece[0] for piece in pieces)
     # There is no room if the transaction has the most operations allowed, or may fill its reply.
     has_room = len(pieces) < _OPERATIONS_MAX and _FILL_REPLY.isdisjoint(operations)
     if changed_keys and has_room:
-        # Any queue would do. One with a changed key's name is on the transaction's shard, and needs
-        # no further rights.
+        # The DESCRIBE only marks the reply, so the queue that it describes need not exist. Use a
+        # changed key's name as the queue's name. That name is on the transaction's shard, and the
+        # client's token is allowed to use it.
         forms.append(queuecommands.encode_describe(changed_keys[0]))
     if transaction[0] == Operation.EXECUTE:  # a transaction without conditions
         return commands.encode_execute(forms)
     return transactions.encode_transact(conditions, forms)
 
 
-def _plain_transaction(transaction: bytes, payload: bytes) -> bytes:
-    """Return the result that the plain transaction would have got, given the stored result of
-    either form. Raises MalformedError if that result belongs to a different transaction."""
+def _plain_transaction(transaction: bytes, stored_result: bytes) -> bytes:
+    """Return the result that `transaction`, a piece in the plain form, would have got.
+
+    `stored_result` is the node's stored result for either form. Raises MalformedError if it belongs
+    to a different transaction.
+    """
     _, pieces = transactions.decode_list(transaction)
-    results = commands.decode_execute_result(payload)
+    results = commands.decode_execute_result(stored_result)
     has_final_describe = False
     if results:
         _, last_result = results[-1]
-        has_final_describe = _is_description(last_result)
+        has_final_describe = _is_old_describe_result(last_result)
     if has_final_describe:
         results.pop()
     if len(results) != len(pieces):
@@ -140,14 +146,16 @@ def _plain_transaction(transaction: bytes, payload: bytes) -> bytes:
         if piece[0] != Operation.ENQUEUE:
             plain.append((status, result))
         elif has_final_describe and len(result) == _ID_BYTES:
+            # The reply is in the checked form, in which an enqueue returns more than 8 bytes.
             raise MalformedError("the reply has a key's version in the place of message ids")
         else:
             plain.append((status, _first_id(piece, result)))
     return commands.encode_execute_result(plain)
 
 
-def _is_description(result: bytes) -> bool:
-    """Return whether this is the result of a DESCRIBE, which users' transactions cannot have."""
+def _is_old_describe_result(result: bytes) -> bool:
+    """Return whether this is the result of the original DESCRIBE, not of DESCRIBE_WITH. A user's
+    own transaction never has such a result."""
     try:
         queueresults.decode_describe_result(result)
     except MalformedError:
@@ -156,12 +164,13 @@ def _is_description(result: bytes) -> bool:
 
 
 def _describe(configure: bytes) -> bytes:
-    """Return the oldest form of DESCRIBE that shows all settings that this CONFIGURE changes."""
+    """Return the command that shows all settings that this CONFIGURE changes. That is DESCRIBE if
+    possible, because older nodes know it, and otherwise DESCRIBE_WITH."""
     queue, settings = queuecommands.decode_configure(configure)
     command = queuecommands.encode_describe(queue)
-    # SETTING_SINCE lists the settings that were added after the first form of DESCRIBE.
-    if any(setting in queuecommands.SETTING_SINCE for setting in settings):
-        return queuecommands.newest_form(command)
+    later_settings = queuecommands.SETTING_SINCE  # those that DESCRIBE does not show
+    if any(setting in later_settings for setting in settings):
+        return queuecommands.newest_form(command)  # DESCRIBE_WITH
     return command
 
 
@@ -170,9 +179,9 @@ def _check_settings(configure: bytes, payload: bytes) -> None:
     CONFIGURE."""
     _, settings = queuecommands.decode_configure(configure)
     _, result = commands.decode_execute_result(payload)[-1]  # that of the final DESCRIBE
-    if _is_description(result):
+    if _is_old_describe_result(result):
         description = queueresults.decode_describe_result(result)
-    else:  # the newer form
+    else:  # the result of DESCRIBE_WITH
         description = queueresults.decode_describe_with_result(result)
     has_all_settings = settings.items() <= description.settings.items()
     if not has_all_settings:

@@ -3,8 +3,9 @@
 leases.py also uses `take` and `pieces`. A *piece* is one of the requests of a call that wants more
 messages, or a longer wait, than one request allows.
 
-A call with an unknown outcome can be *resumed* by a later call. The two are matched by their
-*marked* command, which has no wait, and has the total number of messages that the call wants.
+A call with an unknown outcome can be *resumed* by a later call. The client recognizes the repeat by
+comparing a second command, called *marked*. That command has no wait, and its count is the number
+of messages that the call still wants.
 """
 
 import functools
@@ -33,9 +34,9 @@ _LIMITS = MachineConfig()
 # A longer wait is split into several requests, each of which joins the end of the waiters' line.
 WAIT_PIECE_S = _LIMITS.wait_ms_max / 1000
 _PIECE = _LIMITS.dequeue_count_max  # the most messages that one request may take
-# A reply of this size may have no room for another message. Each message adds _COUNTED_BYTES.
+# A reply of this size may have no room for another message.
 _FULL_BYTES = WireConfig().result_bytes_max - WireConfig().message_bytes_max
-_COUNTED_BYTES = 24
+_OVERHEAD_PER_MESSAGE = 24  # the bytes that a message counts for in a reply, beside its body
 
 # A function that takes one batch of messages. Its arguments are the count, the wait, and the total
 # wanted by this and later requests. The total identifies the request when it is resumed.
@@ -50,13 +51,15 @@ _encode = functools.lru_cache(commands.encode_dequeue)  # calls in a loop repeat
 def dequeue(queue: bytes, wait_s: Time) -> Steps[Message | None]:
     """Dequeue the first message, or return None if none arrives."""
     messages: _Found = None
-    if wait_s == 0:  # a fast path of `take`, without waits and counts
+    if wait_s == 0:  # a faster equivalent of the other branch
         command = _encode(queue, 1, 0)  # one message, no wait
-        while messages is None:  # None means that the node has cancelled the request
+        # `_read_one` returns None for the status CANCELLED, after which the command must be sent
+        # again. For an empty queue, it returns [].
+        while messages is None:
             # The arguments after the decoder are `wait_s` and `marked`.
             messages = yield Command(command, _read_one, 0.0, command)
     else:
-        messages = yield from _dequeue(queue, count=1, wait_s=wait_s, wanted=1)
+        messages = yield from _dequeue(queue, count=1, wait_s=wait_s, total_wanted=1)
     if messages:
         return messages[0]
     return None
@@ -87,12 +90,12 @@ def dequeue_pieces(caller: CallerState, queue: bytes, count: int | None, wait_s:
     return pieces(caller, queue, functools.partial(_dequeue, queue), count, wait_s)
 
 
-def _dequeue(queue: bytes, count: int, wait_s: Time, wanted: int) -> Steps[list[Message]]:
-    """Dequeue up to `count` messages. `wanted` is how many messages the call wants in this and all
-    later requests."""
+def _dequeue(queue: bytes, count: int, wait_s: Time, total_wanted: int) -> Steps[list[Message]]:
+    """Dequeue up to `count` messages. `total_wanted` is how many messages the call still wants, in
+    this and all later requests together."""
     return take(
         functools.partial(_encode, queue, count),
-        _encode(queue, wanted, 0),  # the marked command
+        _encode(queue, total_wanted, 0),  # `marked`, with a wait of 0 ms; it is only compared
         read_messages,
         count,
         wait_s,
@@ -110,8 +113,9 @@ def take(
 ) -> Steps[list]:
     """Dequeue or lease up to `count` messages, and return them; [] if none arrives in `wait_s`.
 
-    `encode(wait_ms)` returns the command, and `read_taken` decodes its result. If `caller` is
-    given, a newer form of the command with a fuller result is tried first.
+    `encode(wait_ms)` returns the command, and `read_taken` decodes its result. A LEASE has a newer
+    form with a fuller result. To try that form first, pass `caller`, which remembers whether the
+    cluster has recently refused newer forms.
 
     Each request waits as long as the node allows, because a new one would queue up after the other
     waiting consumers. If the node ends the wait early, the next request follows after `pause_s`.
@@ -123,11 +127,12 @@ def take(
             raise MalformedError(
                 f"the reply has {len(messages)} messages, but the request was for {count}"
             )
-        if status == Status.CANCELLED:
+        if status == Status.CANCELLED:  # unlike [], this does not mean that the queue is empty
             return None
         return messages
 
     def ask(form: bytes) -> _Asked:
+        # The loop below sets `request_wait_s` before each request.
         return Command(form, read_some, request_wait_s, marked)
 
     wait_s = to_seconds(wait_s, "wait_s")
@@ -136,7 +141,7 @@ def take(
     while True:
         if left_s:
             request_wait_s = min(max(left_s, 0.0), WAIT_PIECE_S)
-        else:
+        else:  # the same value, without the two calls
             request_wait_s = 0.0
         command = encode(round(request_wait_s * 1000))
         if caller is None:
@@ -150,7 +155,8 @@ def take(
         if messages or wait_s <= 0:
             return messages or []
 
-        # No messages: the connection was down for too long, or one piece of the wait is over.
+        # No message has arrived. Either this request's wait is over, or the node has cancelled it,
+        # for example because the connection was lost.
         left_s = deadline - clock()
         if left_s <= 0:
             return []
@@ -166,10 +172,11 @@ def pieces(
 
     Without `count`, stop after about as many messages as the queue held, because more may keep
     arriving. Only the first request waits for messages. `take_some(count, wait_s, wanted)` takes
-    one batch; `wanted` is the total for the marked command.
+    one batch. `wanted` is how many messages the call still wants; it only identifies a resumed
+    call.
     """
     takes_all = count is None
-    may_have_groups = takes_all
+    must_check_groups = takes_all  # the queue's size leaves out some messages of groups
     expected = 0  # how many of the messages that were ready at the start are not taken yet
     if count is None:
         queue_size = yield size(queue)
@@ -186,23 +193,24 @@ def pieces(
         messages = yield from take_some(asked, wait_s, wanted)
         if messages:
             yield Items([messages])
-        if not messages:  # none were taken, or the caller has emptied the list
+        # Check again, because the code that has received this list may have emptied it.
+        if not messages:
             return
 
         # A reply with fewer messages than asked for means that the queue is empty, unless:
         # - the reply has reached its size limit;
         # - more messages are expected, since a node shortens replies while its memory is full;
         # - a message has a group, whose next message is ready once this one is acknowledged.
-        reply_bytes = sum([len(message.data) + _COUNTED_BYTES for message in messages])
+        reply_bytes = sum([len(message.data) + _OVERHEAD_PER_MESSAGE for message in messages])
         expected -= len(messages)
         is_short = len(messages) < asked and reply_bytes < _FULL_BYTES
         if is_short and expected <= 0 and not any(message.group for message in messages):
             return
         left -= len(messages)
         wait_s = 0.0
-        if not left and may_have_groups:
+        if not left and must_check_groups:
             # `size` has not counted the messages that wait `behind` others in their group.
             description = yield from describe(caller, queue, local=None)
-            may_have_groups = False
+            must_check_groups = False
             if description.groups:
                 left = description.ready + description.behind

@@ -1,4 +1,5 @@
-"""Enqueues. `queue` is always the queue's name as bytes.
+"""Enqueues. `queue` is always the queue's name as bytes. `keep_s` is how long the cluster keeps the
+job's result; 0 keeps none.
 
 A call with an unknown outcome can be *resumed* by repeating it, and the client then checks that the
 command is the same. But a delay may be given as a datetime, a *due time*. The repeated call then
@@ -51,10 +52,10 @@ def enqueue(
     dedup_ids = None
     if dedup is not None:
         dedup_ids = [dedup]
-    stand_in_s = fixed_delay(delay_s)
+    stand_in_s = fixed_delay(delay_s)  # None unless `delay_s` is a datetime
     command = encode_enqueue(queue, [data], priority, delay_s, ttl_s, dedup_ids, group, keep_s)
-    marked = None
-    if stand_in_s:  # the delay is a due time
+    marked = None  # the command by which a resumed call is recognized, if not `command` itself
+    if stand_in_s:
         marked = encode_enqueue(
             queue, [data], priority, stand_in_s, ttl_s, dedup_ids, group, keep_s
         )
@@ -78,13 +79,17 @@ def enqueue_batch(
     if not messages:
         return Enqueued([])
     count = len(messages)
-    stand_in_s = fixed_delay(delay_s)
+    stand_in_s = fixed_delay(delay_s)  # None unless `delay_s` is a datetime
     command = encode_enqueue(queue, messages, priority, delay_s, ttl_s, dedup, group, keep_s)
-    marked = None
-    if stand_in_s:  # the delay is a due time
+    marked = None  # the command by which a resumed call is recognized, if not `command` itself
+    if stand_in_s:
         marked = encode_enqueue(queue, messages, priority, stand_in_s, ttl_s, dedup, group, keep_s)
-    if command[OPERATION_AT] == Operation.ENQUEUE:  # its result has only the first id
+    if command[OPERATION_AT] == Operation.ENQUEUE:
+        # A plain ENQUEUE has no options, so `marked` is None. Its result is only the first id,
+        # which `read_ids` expands to `count` consecutive ones. The [] stands for the rows
+        # (id, is duplicate) that only the other commands return.
         return (yield Command(command, lambda _, payload: Enqueued([], read_ids(payload, count))))
+    # With options, the command is ENQUEUE_WITH or SEND.
     return (yield Command(command, functools.partial(read_enqueued, count), marked=marked))
 
 
@@ -145,14 +150,16 @@ def stream_encoder(
     """Return the function that encodes the command for each message of a stream."""
 
     def encode(data: bytes) -> bytes:
+        # The None is `dedup`: a stream's messages have no deduplication ids.
         return encode_enqueue(queue, [data], priority, delay_s, ttl_s, None, group, keep_s)
 
     if _is_plain(priority, delay_s, ttl_s) and group is None and not keep_s:
         return enqueue_encoder(queue)
-    has_due_time = fixed_delay(delay_s) is not None
+    has_due_time = fixed_delay(delay_s) is not None  # that is, `delay_s` is a datetime
     if has_due_time:  # each later message needs a shorter delay, so each is encoded in full
         return encode
-    # Otherwise only the body differs, so the command of an empty message serves as a template.
+    # Otherwise only the body differs. `alike_encoder` takes the command of an empty message as a
+    # template, and returns a function that inserts a body.
     return queuecommands.alike_encoder(encode(b""))
 
 

@@ -22,16 +22,18 @@ _LEASE_VERBS: tuple[Verb | Literal["extend"], ...] = ("ack", "nack", "release", 
 
 def execute(caller: CallerState, operations: list[dict], when: list[dict] | None) -> Steps[list]:
     """Run all operations if all conditions in `when` hold, and return a value for each."""
-    command, readers = encode_list(operations, when)
-    # A call that resumes this one is matched with it by `marked`, so that must not vary with time.
-    marked = command
-    if any(fixed_delay(operation.get("delay")) for operation in operations):  # a datetime as delay
-        marked, _ = encode_list(_with_fixed_delays(operations), when)
-    newest = command
+    older_form, readers = encode_list(operations, when)  # the encoded command
+    # If this call's outcome is unknown, the user can repeat (resume) it. The client recognizes the
+    # repeat by comparing `marked`. So `marked` must not depend on the current time.
+    marked = older_form
+    # `fixed_delay` is true only for a delay that is given as a datetime, a due time.
+    if any(fixed_delay(operation.get("delay")) for operation in operations):
+        marked, _ = encode_list(_without_due_times(operations), when)
+    newest_form = older_form
     if any("lease" in operation for operation in operations):
         # Try the newer form of LEASE first, which has a fuller result. Also use readers that attach
         # the client and the queue to each leased message.
-        newest, _ = encode_list(operations, when, newest=True)
+        newest_form, _ = encode_list(operations, when, newest=True)
         for index, operation in enumerate(operations):
             if "lease" in operation:
                 readers[index] = _reader_of_lease(caller, operation)
@@ -42,10 +44,10 @@ def execute(caller: CallerState, operations: list[dict], when: list[dict] | None
     def read(_: int, payload: bytes) -> list:
         outcomes = decode_outcomes(payload, readers)
         for operation, outcome in zip(operations, outcomes, strict=True):
-            _note_settled(caller, operation, outcome)
+            _update_leased_messages(caller, operation, outcome)
         return outcomes
 
-    steps = in_newest_form(caller, command, ask, newest)
+    steps = in_newest_form(caller, older_form, ask, newest_form)
     settings: dict[str, object] = {}
     for operation in operations:
         if "configure" in operation:
@@ -55,7 +57,7 @@ def execute(caller: CallerState, operations: list[dict], when: list[dict] | None
     return steps
 
 
-def _with_fixed_delays(operations: list[dict]) -> list[dict]:
+def _without_due_times(operations: list[dict]) -> list[dict]:
     """Return the operations with a constant in the place of each delay that is a datetime.
 
     The time until that datetime shrinks, so a repeated call would give a different command. These
@@ -78,11 +80,13 @@ def _reader_of_lease(caller: CallerState, operation: dict) -> Reader:
     )
 
 
-def _note_settled(caller: CallerState, operation: dict, outcome: Any) -> None:
-    """Record the outcomes on the messages whose leases the operation settled or extended."""
+def _update_leased_messages(caller: CallerState, operation: dict, receipt_outcomes: Any) -> None:
+    """If the operation has settled or extended leases, store the result in their message objects.
+    `receipt_outcomes` is the operation's result, with one outcome for each receipt."""
     for verb in _LEASE_VERBS:
         if verb in operation:
             delay = operation.get("delay", 0.0)
+            # `ending` says how the lease has ended: the verb, with its delay and reason.
             if verb == "extend":
                 ending = None  # the lease continues
             else:
@@ -90,4 +94,4 @@ def _note_settled(caller: CallerState, operation: dict, outcome: Any) -> None:
                     delay = None  # stands for the queue's backoff
                 ending = checked_ending(verb, delay, operation.get("reason", ""))
             messages = leases.messages_of(caller, operation[verb])
-            note_outcomes(messages, outcome, ending)
+            note_outcomes(messages, receipt_outcomes, ending)

@@ -2,10 +2,11 @@
 
 - `receipts` is one receipt or a list. Each is a text, a pair (id, delivery) or a message object.
 - An *Ending* says how a lease is settled: a verb such as "nack", with its delay and reason.
+- A `delay_s` is a number of seconds, or a datetime at which the delay ends.
 - The *program* is the user's code, as opposed to a consume() loop or a pool.
 - A call with an unknown outcome can be *resumed* by repeating it, even in another process. The two
-  calls are matched by their *marked* command. That is the command without the values that would
-  differ, such as the time left to wait.
+  calls are matched by their *marked* command. That is normally the command without the values that
+  would differ, such as the time left to wait.
 """
 
 import functools
@@ -90,9 +91,11 @@ def lease_once(
     name = consumer_name(consumer)
     lease_ms = milliseconds(lease_s, "lease_s")
     command = queuecommands.encode_lease(queue, lease_ms, count, round(wait_s * 1000), name)
-    read = reader(caller, queue, lease_s)
+    decode_reply = reader(caller, queue, lease_s)
+    # `form` is `command` or its newer version, which has a fuller result. Both are matched by
+    # `command`, here including its wait.
     return in_newest_form(
-        caller, command, lambda form: wrap(Command(form, read, wait_s, marked=command))
+        caller, command, lambda form: wrap(Command(form, decode_reply, wait_s, marked=command))
     )
 
 
@@ -104,7 +107,8 @@ def lease_pieces(
     wait_s: Time,
     consumer: str | None,
 ) -> ItemSteps:
-    """Lease up to `count` messages, or all, and yield Items with one list per request."""
+    """Lease up to `count` messages, or all if that is None, in as many requests (pieces) as needed.
+    After each request, pass its list of messages to the program, as `Items([messages])`."""
     return dequeues.pieces(
         caller, queue, _batch_taker(caller, queue, lease_s, consumer), count, wait_s
     )
@@ -155,11 +159,12 @@ def consumer_name(name: str | None) -> bytes:
 
 
 def messages_of(caller: CallerState, receipts: Receipts) -> Receipts:
-    """Return the receipts, with message objects in the place of texts and pairs where possible.
+    """Return the same receipts, with each text or pair replaced by its message object if possible.
 
-    That is possible for the messages that a consume() loop with auto_ack=False has yielded. Any
-    other text or pair may settle a message without its object noticing. `caller.used_receipt` is
-    then set, so that the message's loop does not report a lost lease.
+    The client knows the objects that a consume() loop with auto_ack=False has handed over to the
+    program. If a text or pair remains, it may settle a message whose object does not learn of that.
+    The flag `caller.used_receipt` is then set, so that a consume() loop does not report that
+    message's lease as lost.
     """
     receipts = as_messages(receipts, caller.client_state.handed_over)
     caller.used_receipt |= has_plain_receipt(receipts)
@@ -169,31 +174,34 @@ def messages_of(caller: CallerState, receipts: Receipts) -> Receipts:
 def ack_of_program(
     caller: CallerState, receipts: Receipts, result: object = None
 ) -> Command[list[Outcome]]:
-    """Acknowledge messages at the program's request, with the job's `result` if there is one. Mark
-    the message objects, so that their consume() loops know that the program is settling them."""
-    receipts = messages_of(caller, receipts)
+    """Return the command for an acknowledgement that the program has asked for, with the job's
+    `result` if there is one."""
+    receipts = messages_of(caller, receipts)  # replaces texts and pairs by known message objects
     if result is None:
         command = ack(receipts)
     else:
-        command = _command(encode_ack_with(receipts, result), receipts, ACK)
-    note_settling(receipts, "ack")
+        command = _receipts_request(encode_ack_with(receipts, result), receipts, ACK)
+    note_settling(receipts, "ack")  # tells a consume() loop that the program is settling them
     return command
 
 
 def settle_of_program(
     caller: CallerState, receipts: Receipts, ending: Ending, delay_s: Delay | None = None
 ) -> Operation[list[Outcome]]:
-    """Settle messages at the program's request. Mark the message objects, so that their consume()
-    loops know about that. `delay_s` is the delay as the program passed it, possibly a datetime."""
+    """Return the operation for a nack, release or other ending that the program has asked for.
+
+    `ending` has its delay in seconds. `delay_s` is the same delay as the program passed it. If that
+    is a datetime, it is needed to recognize a resumed call.
+    """
     receipts = messages_of(caller, receipts)
     operation = settle(caller, receipts, ending, delay_s)
-    note_settling(receipts, ending.verb)
+    note_settling(receipts, ending.verb)  # tells a consume() loop that the program is settling them
     return operation
 
 
 def ack(receipts: Receipts) -> Command[list[Outcome]]:
     """Acknowledge the messages."""
-    return _command(queuecommands.encode_ack(parse_receipts(receipts)), receipts, ACK)
+    return _receipts_request(queuecommands.encode_ack(parse_receipts(receipts)), receipts, ACK)
 
 
 def ack_results(messages: list[LeasedMessage], results: list[JobResult]) -> Command[list[Outcome]]:
@@ -204,7 +212,7 @@ def ack_results(messages: list[LeasedMessage], results: list[JobResult]) -> Comm
         for message, result in zip(messages, results, strict=True)
     ]
     if len(acks) == 1:
-        return _command(acks[0], messages, ACK)
+        return _receipts_request(acks[0], messages, ACK)
     command = commands.encode_execute(acks)
     check_request_bytes(len(command))
     readers = [functools.partial(_read_outcomes, message, ACK) for message in messages]
@@ -225,18 +233,19 @@ def nack(receipts: Receipts, delay_s: Delay | None, reason: str) -> Command[list
         delay_ms = milliseconds(delay_s, "delay_s")
     command = queuecommands.encode_nack(parse_receipts(receipts), delay_ms, reason_text(reason))
     marked = None
-    # A datetime gives a shorter delay in a resumed call, so the marked command uses a constant.
-    stand_in_s = fixed_delay(delay_s)  # None unless the delay is a datetime
+    # If `delay_s` is a datetime, a resumed call has less time left until it. So the marked command
+    # has a constant stand-in as its delay. For a delay in seconds, the stand-in is None.
+    stand_in_s = fixed_delay(delay_s)
     if stand_in_s:
         marked = nack(receipts, stand_in_s, reason).command
-    return _command(command, receipts, ending)._replace(marked=marked)
+    return _receipts_request(command, receipts, ending)._replace(marked=marked)
 
 
 def release(receipts: Receipts, delay_s: Delay = 0.0, reason: str = "") -> Steps[list[Outcome]]:
     """Give the messages back without counting an attempt. An older cluster gets a nack with
     `reason` instead."""
-    # `in_newest_form` has a similar fallback. But after one refusal it avoids the newer forms of
-    # all commands for a while, including those that the cluster does support.
+    # Do not use the general fallback, `in_newest_form`. After one refusal, that avoids all newer
+    # commands for a while, including those that the cluster does support.
     return _with_fallback(
         release_command(receipts, delay_s, reason), nack(receipts, delay_s, reason)
     )
@@ -245,25 +254,29 @@ def release(receipts: Receipts, delay_s: Delay = 0.0, reason: str = "") -> Steps
 def release_command(
     receipts: Receipts, delay_s: Delay = 0.0, reason: str = ""
 ) -> Command[list[Outcome]]:
-    """Return the RELEASE command, without the fallback of `release`. An older cluster refuses
-    it."""
+    """Return the RELEASE command, which gives the messages back without counting an attempt.
+
+    An older cluster refuses this command; `release` then sends a nack instead. `reason` is not
+    sent, but only recorded in the message objects.
+    """
     command = queuecommands.encode_release(
         parse_receipts(receipts), milliseconds(delay_s, "delay_s")
     )
     marked = None
-    # A datetime gives a shorter delay in a resumed call, so the marked command uses a constant.
-    stand_in_s = fixed_delay(delay_s)  # None unless the delay is a datetime
+    # If `delay_s` is a datetime, a resumed call has less time left until it. So the marked command
+    # has a constant stand-in as its delay. For a delay in seconds, the stand-in is None.
+    stand_in_s = fixed_delay(delay_s)
     if stand_in_s:
         marked = release_command(receipts, stand_in_s).command
     ending = checked_ending("release", delay_s, reason)
-    return _command(command, receipts, ending)._replace(marked=marked)
+    return _receipts_request(command, receipts, ending)._replace(marked=marked)
 
 
 def refund(receipts: Receipts) -> Command[list[Outcome]]:
     """Release messages that no job has seen. They count neither as an attempt nor towards their
     queue's rate limit. An older cluster refuses this command."""
     # The special delay REFUND means: no delay, and give the messages' share of the rate back.
-    return _command(
+    return _receipts_request(
         queuecommands.encode_release(parse_receipts(receipts), queuecommands.REFUND),
         receipts,
         Ending("release"),
@@ -286,16 +299,20 @@ def _with_fallback(
 def reject(receipts: Receipts, reason: str) -> Steps[list[Outcome]]:
     """Make the messages dead letters now. Raises RefusedError on an older cluster."""
     command = queuecommands.encode_reject(parse_receipts(receipts), reason_text(reason))
-    return needing_version_4(
-        _command(command, receipts, checked_ending("reject", 0.0, reason)), "reject requires"
-    )
+    ending = checked_ending("reject", delay_s=0.0, reason=reason)
+    # When the reply arrives, the request records `ending` in the message objects among `receipts`.
+    request = _receipts_request(command, receipts, ending)
+    return needing_version_4(request, subject="reject requires")
 
 
 def settle(
     caller: CallerState, receipts: Receipts, ending: Ending, given: Delay | None = None
 ) -> Operation[list[Outcome]]:
-    """Return the operation that settles the messages as `ending` says. `given` is the delay as the
-    program passed it, possibly a datetime, and replaces the delay in `ending`."""
+    """Return the operation that settles the messages as `ending` says. `caller` is not used.
+
+    `ending` has its delay in seconds. `given` is the same delay as the program passed it, and is
+    preferred unless it is None or 0. If it is a datetime, it is needed to recognize a resumed call.
+    """
     verb = ending.verb
     delay_s = given or ending.delay_s
     reason = ending.reason
@@ -313,10 +330,12 @@ def extend(receipts: Receipts, lease_s: Time) -> Command[list[Outcome]]:
     command = queuecommands.encode_extend(
         parse_receipts(receipts), milliseconds(lease_s, "lease_s")
     )
-    return _command(command, receipts, ending=None)
+    return _receipts_request(command, receipts, ending=None)
 
 
-def _command(command: bytes, receipts: Receipts, ending: Ending | None) -> Command[list[Outcome]]:
+def _receipts_request(
+    command: bytes, receipts: Receipts, ending: Ending | None
+) -> Command[list[Outcome]]:
     """Return the request for a command that settles or extends these receipts. Its reply records
     `ending` on the message objects among them; `ending` is None for an extension."""
     check_request_bytes(len(command))

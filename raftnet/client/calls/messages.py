@@ -7,6 +7,7 @@
 - A message is *behind* while it waits for its turn in a group.
 - A delayed message is *scheduled* if it was never delivered, *retrying* after a failure, and
   *waiting* if it was released with a delay.
+- A cluster's *state version* is the protocol level that all of its nodes support.
 - `local` is the address of the node to read from, or None for the leader.
 """
 
@@ -121,12 +122,13 @@ def listing(
         position = yield from _position(query, after, local, state)
         query = query._replace(after=position)
     if state is None and id is None and find is None and group is None:
-        # Without any selection, list only one state: that of the position, or else "ready".
+        # Without any selection, list only the state in which the listing starts. That is "ready",
+        # unless `after` points to a message in another state.
         query = query._replace(states=STATES[_state_name(query.after)])
     wanted_group = b""
     if group is not None:
         wanted_group = group_name(group)
-    lists_whole_states = query.after == START and not (query.id or query.find or wanted_group)
+    is_unfiltered_from_start = query.after == START and not (query.id or query.find or wanted_group)
 
     result = MessagePage()
     for _ in range(requests):
@@ -137,7 +139,8 @@ def listing(
             page = yield from _page(query, local)
         result += page.messages
         result.waiting = page.waiting
-        # The node counts the waiting messages as retrying, but the result counts them as scheduled.
+        # `counts` has no field for the waiting messages. The node adds them to `retrying`, but they
+        # have not failed. So move them to `scheduled`.
         result.counts = page.counts._replace(
             scheduled=page.counts.scheduled + page.waiting,
             retrying=page.counts.retrying - page.waiting,
@@ -145,8 +148,10 @@ def listing(
 
         # The counts say how many messages the selected states have. If the first page has them all,
         # stop. Otherwise a listing of the retrying messages would scan all delayed ones in vain.
+        # `by_state` is derived from `counts` and `waiting`, and counts each message once.
         total = sum(count for name, count in result.by_state.items() if STATES[name] & query.states)
-        has_all = lists_whole_states and total == len(result) == len(page.messages)
+        is_first_page = len(result) == len(page.messages)
+        has_all = is_unfiltered_from_start and is_first_page and total == len(result)
         if page.following == START or has_all:
             result.after = None
             break
@@ -204,8 +209,8 @@ def read_page(query: Query, local: str | None = None, wait_s: float = 0.0) -> St
     """Return one page of a listing. `wait_s` is added to the time limit.
 
     The option TELL_WAITING makes the page distinguish waiting messages from retrying ones. An older
-    cluster refuses that option as malformed. It is then asked again with only the states that it
-    knows (ALL_STATES), and reports waiting messages as retrying.
+    cluster refuses that option as malformed. It is then asked again without the option, and reports
+    waiting messages as retrying.
     """
 
     def question(states: int) -> Question[Page]:
@@ -226,7 +231,8 @@ def read_page(query: Query, local: str | None = None, wait_s: float = 0.0) -> St
                 "the state 'waiting' needs state version 5: "
                 "upgrade raftnet on all nodes, or select 'retrying'",
             ) from error
-    return (yield question(query.states & ALL_STATES))
+    older_states = ALL_STATES  # despite its name, this set lacks State.WAITING
+    return (yield question(query.states & older_states))
 
 
 def _state_name(position: Position) -> str:
@@ -239,8 +245,12 @@ def _state_name(position: Position) -> str:
 
 
 def cursor_of(position: Position) -> str:
-    """Return the text that continues a listing after this position, such as "ready.0.17". Its two
-    numbers are the position's sort key within its state."""
+    """Return the cursor for a position, such as "ready.0.17".
+
+    The cursor has the state, and the two numbers by which that state is sorted. `number` is the
+    priority if the message is ready, the due time if delayed, and the delivery number if leased.
+    `place` orders the messages that have the same `number`.
+    """
     cursor = f"{_state_name(position)}.{position.number}.{position.place}"
     if position.group:
         cursor += f".{position.group.hex()}"
@@ -248,9 +258,12 @@ def cursor_of(position: Position) -> str:
 
 
 def _position(
-    query: Query, after: str | int, local: str | None, state: str | None
+    query: Query, after: str | int, local: str | None, chosen_state: str | None
 ) -> Steps[Position]:
-    """Return the position for a cursor or a message id, and check that it fits the query."""
+    """Return the position for a cursor or a message id, and check that it fits the query.
+
+    `chosen_state` is the state that the user has selected, or None if the user has selected none.
+    """
     if isinstance(after, str) and re.fullmatch("[0-9]{1,20}", after):
         after = int(after)
     if isinstance(after, int) and not isinstance(after, bool) and 0 < after <= U64_MAX:
@@ -262,7 +275,7 @@ def _position(
                 "previous page instead, which stays valid when a message is gone"
             )
         position = page.messages[0].position
-        if state is None and position.state != State.READY:
+        if chosen_state is None and position.state != State.READY:
             # The message may have been ready when the previous page was read, and have changed its
             # state since. Continuing from its new position would skip the remaining ready messages.
             raise MalformedError(
@@ -281,10 +294,12 @@ def _position(
 
 
 def _parse_cursor(after: str | int) -> Position:
-    """Return the position that a cursor names. Raises MalformedError for any other value."""
+    """Return the position that a cursor names. Raises MalformedError for any other value. The
+    caller has already handled valid message ids, which is why the error mentions them."""
     if isinstance(after, str):
         match = _CURSOR.fullmatch(after)
         if match is not None:
+            # `number` and `place` are the sort key within the state. Each must fit into 64 bits.
             state, number, place, group_hex = match.groups(default="")
             position = Position(
                 _CURSOR_STATES[state], int(number), int(place), bytes.fromhex(group_hex)
@@ -315,8 +330,8 @@ def cancel(caller: CallerState, queue: bytes, ids: Iterable[int] | int) -> Steps
         caller,
         partial(messagecommands.encode_cancel_messages, queue),
         check_ids(ids),
-        "cancelled",
-        "cancel needs",
+        success_outcome="cancelled",
+        error_start="cancel needs",  # followed by "state version 4" on an older cluster
     )
 
 
@@ -325,32 +340,42 @@ def promote(
 ) -> Steps[IdOutcomes]:
     """Make delayed messages ready, now or after this delay."""
     encode = partial(messagecommands.encode_promote, queue, delay=new_delay(delay))
+    # On an older cluster, the error begins like "promote needs state version 4".
+    error_start = "promote needs"
+    state_version = 4
     if delay:
-        return _change(
-            caller, encode, check_ids(ids), "promoted", "promote with a delay needs", version=6
-        )
-    return _change(caller, encode, check_ids(ids), "promoted", "promote needs")
+        error_start = "promote with a delay needs"
+        state_version = 6
+    return _change(
+        caller,
+        encode,
+        check_ids(ids),
+        success_outcome="promoted",
+        error_start=error_start,
+        state_version=state_version,
+    )
 
 
 def _change(
     caller: CallerState,
     encode: Callable[[Sequence[int]], bytes],
     ids: list[int],
-    success: str,
-    subject: str,
-    version: int = 4,
+    success_outcome: str,
+    error_start: str,
+    state_version: int = 4,
 ) -> Steps[IdOutcomes]:
     """Send the command `encode(batch)` for each batch of the ids, and return each id's outcome.
 
-    `success` is the outcome of a message that was changed, such as "cancelled". The command needs
-    the state version `version`. If the cluster is older, the error says so, and begins with the
-    words in `subject`, such as "cancel needs".
+    `success_outcome` is the outcome of a message that was changed, such as "cancelled". If the
+    cluster is below `state_version`, the error begins with the words in `error_start`, such as
+    "cancel needs".
     """
     outcomes = IdOutcomes()
     for start in range(0, len(ids), _LIMITS.ids_per_command_max):
         batch = ids[start : start + _LIMITS.ids_per_command_max]
         command = encode(batch)
-        read_outcomes = partial(read_id_outcomes, batch, success)
+        read_outcomes = partial(read_id_outcomes, batch, success_outcome)
+        # If a later batch gets no answer, the error says that `start` ids were already handled.
         request = send_piece(caller, command, read_outcomes, done=start, is_continuation=start > 0)
-        outcomes |= yield from needing_version(version, request, subject)
+        outcomes |= yield from needing_version(state_version, request, error_start)
     return outcomes

@@ -48,15 +48,15 @@ QUEUES_PAGE = 1_000
 Names = list[tuple[bytes, int]]  # (name, ready messages)
 _LIMITS = MachineConfig()
 # A REDRIVE examines at most this many times its limit, and at most purge_count_max (protocol.md).
-_LOOKED_AT_PER_MOVED = 10
+_EXAMINED_PER_REQUESTED = 10
 
 
 class Moved(int):
     """How many messages were moved or removed.
 
-    `left` is how many messages the queue still holds. `in_vain` is 0, unless the operation stopped
-    because it found nothing more to move. It is then how many messages at the head of the queue
-    were examined and left there. If that is less than `left`, the others were not examined.
+    `left` is how many messages the queue still holds. `in_vain` is how many of those, at the head
+    of the queue, were examined but could not be moved. The others were not examined. `in_vain` is 0
+    unless the operation stopped for lack of messages to move.
     """
 
     left: int
@@ -79,8 +79,8 @@ def names(caller: CallerState, local: str | None) -> Steps[list[tuple[str, int]]
     after = b""
     while True:
         page_rows, after = yield from page(caller, after, QUEUES_PAGE, local)
-        if not after:
-            return [(name.decode("utf-8", "surrogateescape"), size) for name, size in rows]
+        if not after:  # the listing has ended, and this last page has no rows
+            return [(name.decode("utf-8", "surrogateescape"), ready) for name, ready in rows]
         rows += page_rows
 
 
@@ -89,15 +89,17 @@ def page(
 ) -> Steps[tuple[Names, bytes]]:
     """Return up to `limit` queues after the name `after`, and the `after` of the next page.
 
-    The listing has ended only when the returned `after` is empty. An earlier page may have no rows.
+    Only an empty `after` means that the listing has ended. The list of queues may also be empty in
+    the middle of the listing.
     """
     command = commands.encode_queues(short_text(after, "after"), check_count(limit, "limit"))
     _, rows = yield read(command, _read_names, local)
-    if not rows:  # a node may end a page early, so only an empty one is the last
+    if not rows:  # the node's reply is empty only at the end of the listing
         return [], b""
     last_name, _ = rows[-1]
-    # A node skips queues that do not belong in the listing. If it has to stop before it finds any
-    # other, it returns the last skipped one with 0 messages, only so that the listing can continue.
+    # The node skips queues without settings, messages or subscribers, and examines only so many for
+    # one request. If it has skipped them all, it returns the last one as a placeholder, with 0
+    # messages, so that the listing can continue. Drop such a placeholder.
     if rows == [(last_name, 0)]:
         description = yield from describe(caller, last_name, local)
         if not _is_listed(description):
@@ -146,16 +148,16 @@ def describe(caller: CallerState, queue: bytes, local: str | None) -> Steps[Desc
 
     def ask(form: bytes) -> Question[Description]:
         decode: Callable[[bytes], Description]
-        if form == command:  # the older form
+        if form == command:  # the older form, DESCRIBE
             decode = queueresults.decode_describe_result
-        else:
+        else:  # the newer form, DESCRIBE_WITH
             decode = queueresults.decode_describe_with_result
-        return read(form, lambda _, payload: _with_names(decode(payload)), local)
+        return read(form, lambda _, payload: _with_settings_object(decode(payload)), local)
 
     return in_newest_form(caller, command, ask)
 
 
-def _with_names(description: Description) -> Description:
+def _with_settings_object(description: Description) -> Description:
     """Return the description with its settings as a Settings object, which knows their names."""
     named = description._replace(settings=Settings(description.settings))
     if isinstance(description, DescriptionWith):  # keep the fields that the newer form adds
@@ -191,11 +193,13 @@ def inspect(
 
 
 def _read_inspected(status: int, payload: bytes) -> tuple[int, Sequence[Inspected]]:
-    if status != Status.OK:
+    """Return the replicated time in ms and the messages, from the result of INSPECT or of its newer
+    form, INSPECT_WITH."""
+    if status != Status.OK:  # EMPTY; an error status has been raised before this is called
         return 0, []
     try:
         return queueresults.decode_inspect_with_result(payload)
-    except MalformedError:  # the older form
+    except MalformedError:  # it is the result of INSPECT
         return queueresults.decode_inspect_result(payload)
 
 
@@ -232,16 +236,17 @@ def _read_with_time(
 def configure(queue: bytes, settings: dict[str, int | float | str]) -> Steps[None]:
     """Change the given settings."""
     values = setting_values(settings)
-    yield from naming_newer_settings(
-        Command(queuecommands.encode_configure(queue, values), read_changed), settings
-    )
+    # `read_changed` only checks the reply here; its result is not used.
+    command = Command(queuecommands.encode_configure(queue, values), read_changed)
+    # Send the command. If a node is too old for some of the settings, the error names them.
+    yield from naming_newer_settings(command, settings)
 
 
 def naming_newer_settings(
     operation: Command[Result] | Steps[Result], settings: Mapping[str, object]
 ) -> Steps[Result]:
-    """Run an operation that changes these settings. If a node is too old for some of them, the
-    error names them."""
+    """Run an operation that changes these settings, and return its result. If a node is too old for
+    some of the settings, replace its error with one that names them."""
     try:
         if isinstance(operation, Command):
             result: Result = yield operation
@@ -258,6 +263,7 @@ def naming_newer_settings(
         # An older node reports an unknown setting as a malformed request.
         if error.code != ErrorCode.BAD_REQUEST or not newer:
             raise
+        # UNKNOWN_KIND is the code for a request that a node is too old for. The text says so.
         raise RefusedError(
             ErrorCode.UNKNOWN_KIND, f"{', '.join(newer)}: {TOO_OLD_MEANING}"
         ) from error
@@ -280,47 +286,55 @@ def read_changed(status: int, payload: bytes) -> bool:
 
 
 def purge(caller: CallerState, queue: bytes, leased: bool) -> Steps[Moved]:
-    """Remove all messages that are not leased, and with `leased` the leased ones too."""
+    """Remove all messages that are not leased, and with `leased` the leased ones too. Return how
+    many were removed, as a Moved integer."""
 
-    def encode(limit: int) -> bytes:
+    def encode(piece_size: int) -> bytes:
         if leased:
-            return queuecommands.encode_purge_with(queue, limit, leased=True)
-        return queuecommands.encode_purge(queue, limit)
+            return queuecommands.encode_purge_with(queue, piece_size, leased=True)
+        return queuecommands.encode_purge(queue, piece_size)
 
-    return _in_pieces(caller, encode, _LIMITS.purge_count_max, limit=None)
+    return _in_pieces(caller, encode, piece_max=_LIMITS.purge_count_max, total_max=None)
 
 
 def redrive(
     caller: CallerState, queue: bytes, to: str, limit: int | None, ids: Iterable[int] | None
 ) -> Steps[Moved]:
-    """Move up to `limit` dead letters, or the messages in `ids`, to the queue `to`. If `to` is
-    empty, move each back to its original queue."""
+    """Move up to `limit` messages, or those in `ids`, to the queue `to`. If `to` is empty, move
+    only dead letters, each back to its original queue.
+
+    The result is an integer, the number of moved messages. Its attribute `left` counts the messages
+    that remain, and `in_vain` those among them that were examined but could not move.
+    """
     target = b""
     grouped_queue = b""
     if to:
         target = queue_name(to)
-        grouped_queue = queue  # any message moves, so also count those that wait in a group
+        # Every message can move, so the total must include those that wait for their turn in a
+        # group. `_in_pieces` counts them if it gets the queue's name.
+        grouped_queue = queue
     if ids is not None:
         return (yield from _redrive_chosen(caller, queue, target, check_ids(ids)))
     moved = yield from _in_pieces(
         caller,
-        lambda limit: queuecommands.encode_redrive(queue, target, limit),
+        lambda piece_size: queuecommands.encode_redrive(queue, target, piece_size),
         _LIMITS.redrive_count_max,
         limit,
         grouped_queue,
     )
-    # `moved` is an integer. Its `in_vain` counts the messages that were examined but not movable.
-    if not moved.in_vain or moved.in_vain == moved.left:
+    has_examined_all = moved.in_vain == moved.left
+    if not moved.in_vain or has_examined_all:
         return moved
 
     # REDRIVE has stopped at a long run of messages that are not dead letters, without examining the
-    # rest of the queue. The newer command REDRIVE_WITH can skip such a run.
+    # rest of the queue. The newer command REDRIVE_WITH can skip such a run. `to` is empty here,
+    # because otherwise every message can move.
     if limit is None:
         limit = moved + moved.left
     try:
         return (
             yield from _continue_redrive(
-                caller, queue, to=b"", ids=(), limit=limit, moved_before=moved
+                caller, queue, to=b"", ids=(), total_max=limit, moved_before=moved
             )
         )
     except RefusedError as error:
@@ -331,31 +345,36 @@ def redrive(
 
 def _redrive_chosen(caller: CallerState, queue: bytes, to: bytes, ids: list[int]) -> Steps[Moved]:
     """Redrive the messages with these ids, in batches that fit into one command."""
-    moved = Moved(0)
+    moved = Moved(0)  # an integer: the running total of all batches
     for start in range(0, len(ids), _LIMITS.redrive_count_max):
         batch = ids[start : start + _LIMITS.redrive_count_max]
         moved = yield from _continue_redrive(
-            caller, queue, to, batch, limit=moved + len(batch), moved_before=moved
+            caller, queue, to, batch, total_max=moved + len(batch), moved_before=moved
         )
     return moved
 
 
 def _continue_redrive(
-    caller: CallerState, queue: bytes, to: bytes, ids: Sequence[int], limit: int, moved_before: int
+    caller: CallerState,
+    queue: bytes,
+    to: bytes,
+    ids: Sequence[int],
+    total_max: int,
+    moved_before: int,
 ) -> Steps[Moved]:
     """Redrive the messages in `ids`, or all dead letters if it is empty, with REDRIVE_WITH.
 
-    Stops when `limit` messages are moved, or all were examined. Both `limit` and the result include
-    the `moved_before` messages of earlier requests.
+    Stops when `total_max` messages are moved, or all were examined. Both `total_max` and the result
+    include the `moved_before` messages of earlier requests.
     """
-    done = int(moved_before)
-    left = 0
+    done = int(moved_before)  # it may be a Moved, a subclass of int
+    left = 0  # the messages that remain in `queue`
     after = b""  # where the next request continues
-    while done < limit:
+    while done < total_max:
         if ids:
             count = len(ids)
         else:
-            count = min(limit - done, _LIMITS.redrive_count_max)
+            count = min(total_max - done, _LIMITS.redrive_count_max)
         command = queuecommands.encode_redrive_with(queue, to, count, after, ids)
         moved, left, after = yield from send_piece(
             caller, command, _read_continued, done, is_continuation=bool(done or after)
@@ -363,45 +382,51 @@ def _continue_redrive(
         done += moved
         if not after:
             break
-    return Moved(done, left, in_vain=left)  # all messages that are left count as examined
+    # `in_vain == left` says that no unexamined messages remain to continue with. That is reported
+    # even if the loop has stopped at `total_max`.
+    return Moved(done, left, in_vain=left)
 
 
 def _in_pieces(
     caller: CallerState,
     encode: Callable[[int], bytes],
     piece_max: int,
-    limit: int | None,
+    total_max: int | None,
     grouped_queue: bytes = b"",
 ) -> Steps[Moved]:
-    """Repeat a purge or redrive until it has handled `limit` messages, or as many as the queue held
-    at the start. `encode(count)` returns the command for one piece of at most `piece_max` messages.
+    """Repeat a purge or redrive until it has handled `total_max` messages, or as many as the queue
+    held at the start. `encode(count)` returns the command for one piece of at most `piece_max`
+    messages.
 
     A REDRIVE reports only the ready messages as left, not those that wait `behind` others in their
-    group. To include those, pass the queue's name as `grouped_queue`. Only the first request can be
-    resumed, because later ones depend on its result.
+    group. To include those, pass the queue's name as `grouped_queue`.
     """
     done = left = in_vain = 0
-    while limit is None or done < limit:
+    while total_max is None or done < total_max:
         count = piece_max
-        if limit is not None:
-            count = min(piece_max, limit - done)
+        if total_max is not None:
+            count = min(piece_max, total_max - done)
+        # If a later piece gets no answer, the error says that `done` messages were handled. Only
+        # the first piece can be repeated to learn its outcome, because the others depend on it.
         moved, left = yield from send_piece(
             caller, encode(count), _read_moved, done, is_continuation=done > 0
         )
-        # After the first piece, cap the limit, so that new messages cannot keep the loop running.
+        # After the first piece, cap the total, so that new messages cannot keep the loop running.
         if not done:
             held_at_start = moved + left
-            if grouped_queue and moved and left and moved != limit:
+            needs_more_pieces = moved and left and moved != total_max
+            if grouped_queue and needs_more_pieces:
                 # Without an answer the loop ends early, and the result's `left` shows that.
                 with contextlib.suppress(NoAnswerError):
                     description = yield from describe(caller, grouped_queue, local=None)
                     held_at_start += description.behind
-            if limit is None or held_at_start < limit:
-                limit = held_at_start
+            if total_max is None or held_at_start < total_max:
+                total_max = held_at_start
         done += moved
         if not moved:
-            # The node examines only so many messages for one command, and none of them could move.
-            in_vain = min(left, count * _LOOKED_AT_PER_MOVED, _LIMITS.purge_count_max)
+            # Count the messages that the node has examined in vain. A REDRIVE examines at most ten
+            # for each one requested, and at most as many as one PURGE may remove.
+            in_vain = min(left, count * _EXAMINED_PER_REQUESTED, _LIMITS.purge_count_max)
             break
     return Moved(done, left, in_vain)
 
