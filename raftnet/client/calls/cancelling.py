@@ -64,12 +64,14 @@ def _cancel_or_request(
     gone = _gone(queue, outcomes)
     leased = [id for id, outcome in outcomes.items() if outcome == "leased"]
     if leased:
+        # The time to live, 90 days, removes a stop request that no pool ever carries out.
         requests = [{"put": JobKeys(queue, id).stop, "value": "", "ttl": KEPT_S} for id in leased]
         yield from workflows.execute_all(caller, requests)
         # A pool may have given a message back before its stop request was stored, and would then
         # never see the request. Such a message is no longer leased, so a second cancel removes it.
         second_outcomes = yield from messages.cancel(caller, queue_name(queue), leased)
         gone += _gone(queue, second_outcomes)
+    # Every message that was leased counts as "stopping", even if the second cancel removed it.
     outcomes |= dict.fromkeys(leased, "stopping")
     return outcomes, gone
 
@@ -80,8 +82,11 @@ def _gone(queue: str, outcomes: IdOutcomes) -> list[JobKeys]:
 
 
 def _conclude(caller: CallerState, gone: list[JobKeys]) -> Steps[None]:
-    """Cancel the descendants of removed jobs, and replace those jobs' stop requests with the key
-    `stopped`. Each parent is removed before its children, so that it cannot see them fail."""
+    """Conclude the cancellation of the jobs in `gone`, whose messages are removed.
+
+    First cancel their descendants, from the top down, so that no parent sees its children fail.
+    Then replace the stop request of each job in `gone` with the key `stopped`.
+    """
     parent_lists = [gone]  # removed jobs whose children are not cancelled yet
     seen = set(gone)
     while parent_lists:
@@ -145,16 +150,19 @@ def remove_leased(caller: CallerState, leased: list[LeasedMessage]) -> Steps[lis
 
     A leased message cannot be cancelled, so one transaction releases and then cancels them. If one
     of the leases is lost, the transaction fails, and the messages are only released, with a delay.
-    In both cases the caller must call `carry_out` next.
+    In both cases, call `carry_out` next: it removes the remaining messages, and concludes the
+    cancellation.
     """
+    # The delay keeps other workers from leasing a released message before it is cancelled.
+    delay_s = CANCELLED.delay_s or 0
     operations: list[dict] = [
-        {"release": leased, "delay": CANCELLED.delay_s},
+        {"release": leased, "delay": delay_s},
         {"cancel": leased[0].queue, "ids": [message.id for message in leased]},
     ]
     try:
-        release_outcomes, _ = yield from execute(caller, operations, when=None)
+        release_outcomes, _ = yield from execute(caller, operations, when=None)  # no conditions
         return release_outcomes
     except RefusedError as error:
         if error.status != Status.ABORTED:  # ABORTED means that a lease has been lost
             raise
-    return (yield leases.release_command([*leased], CANCELLED.delay_s or 0))
+    return (yield leases.release_command([*leased], delay_s))

@@ -31,7 +31,8 @@ from raftnet.wire.slots import slot_of
 _TRIES_MAX = 30  # the attempts to append, while other pools are faster
 _TRIM_COUNT = 200  # batches in one request
 _SMALL_BYTES = 4096  # two batches are merged if together they have at most this size
-_OPEN_SHARE = 0.01  # a batch takes new records only for this fraction of its time to live
+# A batch takes new records only for this fraction of its time to live.
+_MERGE_WINDOW_FRACTION = 0.01
 # The leader's status has these words while memory or disk space is short, in every release.
 _SHORT_OF_ROOM = "enqueues and puts"
 
@@ -76,8 +77,8 @@ def append(
     """Add the encoded batches in `values` to a queue's history, with the time to live `kept_ms`.
     Each time that another pool is faster, wait `pause_s` longer before the next try.
 
-    Raises RefusedError with FULL if memory or disk space is short, even before the nodes refuse
-    writes.
+    Raises RefusedError with FULL as soon as the nodes warn that their memory or disk space is
+    short. At that level, the nodes themselves would still accept the write.
     """
     # This read also makes the client find the queue's shard, which `_check_room` needs.
     newest = yield from read_newest(queue)
@@ -106,48 +107,49 @@ def _check_room(caller: CallerState, queue: str) -> Steps[None]:
 
 
 def _append_after(
-    caller: CallerState, queue: str, newest: Batch | None, values: list[bytes], kept_ms: int
+    caller: CallerState, queue: str, newest: Batch | None, new_batches: list[bytes], ttl_ms: int
 ) -> Steps[None]:
-    """Write the batches after `newest`, or merge them into it. Raises StateRefusedError with
-    CONFLICT if another pool has appended since `newest` was read."""
+    """Append the encoded `new_batches` to the history, whose last batch is `newest`. A small one
+    may be merged into `newest` instead. Raises StateRefusedError with CONFLICT if another pool has
+    appended since `newest` was read."""
     offset = 0
     if newest is not None:
-        merged = _merged(newest, values, kept_ms)
+        merged = _merged(newest, new_batches, ttl_ms)
         if merged is not None:
             unchanged = {"version": newest.version}
-            yield keys.put(key_of(queue, newest.offset), merged, kept_ms / 1000, unchanged)
+            yield keys.put(key_of(queue, newest.offset), merged, ttl_ms / 1000, unchanged)
             return
         offset = newest.end
 
     conditions = []
     puts = []
-    for value in values:
+    for value in new_batches:
         key = key_of(queue, offset)
         conditions.append({"kv": key, "absent": True})
-        puts.append({"put": key, "value": value, "ttl": kept_ms / 1000})
+        puts.append({"put": key, "value": value, "ttl": ttl_ms / 1000})
         offset += size_of(value)
     yield from execute(caller, puts, conditions)
 
 
-def _merged(newest: Batch, values: list[bytes], kept_ms: int) -> bytes | None:
-    """Return the newest batch with the records of `values` added, or None if they need keys of
-    their own. `kept_ms` is the time to live of the new records.
+def _merged(newest: Batch, new_batches: list[bytes], ttl_ms: int) -> bytes | None:
+    """Return `newest` with the records of the encoded `new_batches` added, or None if those batches
+    need keys of their own. `ttl_ms` is the time to live of the new records.
 
     Without merging, a quiet queue would need a key for each job, and ten times the memory.
     """
-    if len(values) > 1 or len(newest.value) + len(values[0]) > _SMALL_BYTES:
+    if len(new_batches) > 1 or len(newest.value) + len(new_batches[0]) > _SMALL_BYTES:
         return None
-    if newest.header is None or newest.header.kept_ms != kept_ms:
+    if newest.header is None or newest.header.kept_ms != ttl_ms:
         return None
     earlier = decode_records(text_of(newest.value))
-    later = decode_records(text_of(values[0]))
+    later = decode_records(text_of(new_batches[0]))
     if not (earlier and later):  # a damaged batch decodes as empty
         return None
     # A merge renews the time to live of the earlier records too. To limit that, a batch takes new
     # records only for a short time after its first job has ended.
-    if later[-1].ended_ms > newest.header.first_ms + _OPEN_SHARE * kept_ms:
+    if later[-1].ended_ms > newest.header.first_ms + _MERGE_WINDOW_FRACTION * ttl_ms:
         return None
-    return encode_batch(earlier + later, kept_ms)
+    return encode_batch(earlier + later, ttl_ms)
 
 
 def trim(caller: CallerState, queue: str, bytes_max: int) -> Steps[None]:
@@ -155,7 +157,8 @@ def trim(caller: CallerState, queue: str, bytes_max: int) -> Steps[None]:
     newest = yield from read_newest(queue)
     if newest is None or newest.end <= bytes_max:
         return
-    # Keep the last `bytes_max` bytes. The keys after this one are the batches that begin earlier.
+    # Delete each batch whose offset is below `newest.end - bytes_max`. Lower offsets sort later, so
+    # list the keys that follow the key for that offset.
     after: str | bytes | None = key_of(queue, newest.end - bytes_max)
     while after is not None:
         page = yield from read_page(queue, after, _TRIM_COUNT)

@@ -33,10 +33,14 @@ _CURSOR = re.compile(r"finished\.([0-9]{1,14})\.([0-9]{1,7})")
 
 
 class Query(NamedTuple):
-    """The conditions that a record must meet. An empty field is no condition."""
+    """The conditions that a record must meet. An empty field is no condition.
+
+    `id` is a job's id. `find` is a literal text to look for in the record's message, task and
+    reason, ignoring the case of ASCII letters.
+    """
 
     id: int = 0
-    find: str = ""  # in the message, the task or the reason; see `_pattern`
+    find: str = ""
     task: str = ""
     group: str = ""
 
@@ -57,10 +61,11 @@ class Query(NamedTuple):
         if not self.find:
             return True
         escaped = as_stored(self.find)[1:-1].lower()  # without the quotes
-        # A number must match as a whole: no digit may follow it, and no digit but 0 may precede it.
-        # An escape such as \u0001 would look like a preceding digit, so the text must have none.
+        # A number must match as a whole, apart from leading zeros: 12 matches 012, but not 112 or
+        # 123. Skip this test if the JSON has a \u escape, whose digits would seem part of a number.
         if escaped.isdigit() and b"\\u" not in text:
-            # This is faster and less exact than `_pattern`, for the many numbers in a batch.
+            # The expression means: the number, with no digit after it, and no digit from 1 to 9
+            # before it. It begins with the number itself, which makes the search fast.
             return re.search(b"%b(?![0-9])(?<![1-9]%b)" % (escaped, escaped), text) is not None
         return escaped in text.lower()
 
@@ -72,9 +77,10 @@ class Query(NamedTuple):
             return False
         if self.group and record.group != self.group:
             return False
-        pattern = _pattern(_folded(self.find))
+        pattern = _pattern(_lowercased(self.find))
         return any(
-            pattern.search(_folded(text)) for text in (record.message, record.task, record.reason)
+            pattern.search(_lowercased(text))
+            for text in (record.message, record.task, record.reason)
         )
 
 
@@ -90,7 +96,7 @@ def _pattern(text: bytes) -> re.Pattern[bytes]:
     return re.compile(re.escape(text))
 
 
-def _folded(text: str) -> bytes:
+def _lowercased(text: str) -> bytes:
     """Return a text with its ASCII letters in lower case, as the nodes compare messages."""
     return text.encode("utf-8", "surrogatepass").lower()
 
@@ -167,16 +173,18 @@ def search(
         for batch in page.batches:
             oldest = batch.header or oldest
             for match in _matches_in(batch, query, after):
-                # Stop only at a further match, so that the next page is not empty.
+                # This match is one beyond the limit, so the returned cursor leads to more results.
                 if len(matches) == limit:
                     return Found(matches, matches[-1].cursor, period=None)
                 matches.append(match)
-                # An id seldom has another record, so do not read the whole history to find one.
+                # A search by job id stops right at the limit. A job seldom has a second record, and
+                # looking for that would read the whole history.
                 if query.id and len(matches) == limit:
                     return Found(matches, match.cursor, period=None)
         last_key = page.after
         requests += 1
         if last_key is not None and requests == requests_max:
+            # The last batch has no records left to search, so the next search begins after it.
             return Found(matches, Cursor(page.batches[-1].offset, records_left=0), period=None)
 
     newest = yield from read_newest(queue, local)
@@ -197,7 +205,8 @@ def _period(oldest: Header | None, newest: Batch | None) -> Period | None:
 
 
 def _matches_in(batch: Batch, query: Query, after: Cursor | None) -> list[Match]:
-    """Return the matches in a batch that follow the cursor, the newest first."""
+    """Return the matches in a batch, the newest first. If the cursor `after` points into this
+    batch, only the records that are older than the cursor are searched."""
     if not query.header_allows(batch):
         return []
     text = text_of(batch.value)
@@ -206,9 +215,9 @@ def _matches_in(batch: Batch, query: Query, after: Cursor | None) -> list[Match]
     records = decode_records(text)
     if after is not None and after.offset == batch.offset:
         del records[after.records_left :]
-    # The search continues with the records before a match, and `index` is their number.
+    # A match's cursor says how many older records the batch has. That count is the match's index.
     matches = [
-        Match(record, Cursor(batch.offset, index))
+        Match(record, Cursor(batch.offset, records_left=index))
         for index, record in enumerate(records)
         if query.matches(record)
     ]

@@ -5,7 +5,9 @@ from slightly different moments.
 
 - A JobKeys object is a job's queue and id, and its attributes are the names of the job's keys.
 - A workflow stores an *entry* for each step or wait. Its *timeline* has a *row*, a dict for
-  display, for each entry. A row's `seconds` is its duration, and None until it has ended.
+  display, for each entry. A row's `seconds` is its duration, and None until it has ended. Its
+  `state` is "waiting" for a wait that has no stored result and has not timed out. Such a wait is
+  *open*.
 - A *gather* is a wait for child jobs.
 - A message is *waiting* if it was released with a delay, which is not a failure.
 - `local` is the address of the node to read from, or None for the leader.
@@ -65,52 +67,55 @@ def details(
 ) -> Steps[Details]:
     """Read the details of a job. `message` is its message with the whole body, or None if that no
     longer exists."""
-    result = Details()
+    job_details = Details()
     if message is not None and message.origin:  # a dead letter's keys are under its original queue
         job = job._replace(queue=message.origin.decode(errors="surrogateescape"))
-    if len(to_bytes(job.queue)) > JOB_QUEUE_BYTES_MAX:
-        return result
-    with contextlib.suppress(MalformedError):  # the queue's name leaves no room for some key
-        item = yield keys.get(job.result, local)
-        if item:
-            result.outcome = JobOutcome.of(item.value)
+    if len(to_bytes(job.queue)) > JOB_QUEUE_BYTES_MAX:  # such a queue cannot have jobs' keys
+        return job_details
+    # Even with a shorter queue name, the names of some keys may be too long.
+    with contextlib.suppress(MalformedError):
+        outcome_item = yield keys.get(job.result, local)
+        if outcome_item:
+            job_details.outcome = JobOutcome.of(outcome_item.value)
         reports = yield from progress_of([job], local)
-        result.progress = reports.get(job)
-        yield from _read_steps(job, result, now, local)
-        if message is not None and message.waiting:  # perhaps no worker could start the job
-            result.unstarted = yield from unstarted_of(job, local)
+        job_details.progress = reports.get(job)
+        yield from _read_steps(job, job_details, now, local)
+        if message is not None and message.waiting:
+            # If a worker gave the job back because it could not start it, read that worker's error.
+            job_details.unstarted = yield from unstarted_of(job, local)
     if message:
+        # Ignore a body that is not JSON with a field `parent`, and a read that is refused.
         with contextlib.suppress(MalformedError, RefusedError, *UNREADABLE):
-            yield from _read_marker(message, result, local)
-    return result
+            yield from _read_parent_and_held(message, job_details, local)
+    return job_details
 
 
-def _read_marker(message: Listed, result: Details, local: str | None) -> Steps[None]:
-    """Set `parent` and `is_held` in the result, from the field `parent` of the message's body.
+def _read_parent_and_held(message: Listed, result: Details, local: str | None) -> Steps[None]:
+    """Set `result.parent` and `result.is_held` from the message's body.
 
-    That field is the name of a key, the *marker*. For a child job, the name contains the parent's
-    queue and id. For a job that is held until a database transaction commits, the key exists until
-    that commit.
+    The body's field "parent" holds the name of a key, and has two uses. For a child job, the name
+    contains the parent's queue and id. For a job that is held until a database transaction commits,
+    the key exists until that commit.
     """
-    marker = json.loads(message.message)["parent"]
-    match = _PARENT.fullmatch(marker)  # QUEUE/steps/ID/...
+    key = json.loads(message.message)["parent"]
+    match = _PARENT.fullmatch(key)  # QUEUE/steps/ID/...
     if match:
         parent_queue, parent_id = match.groups()
-        if to_bytes(parent_queue):
+        if to_bytes(parent_queue):  # never empty; this raises if the name cannot be encoded
             result.parent = JobKeys(parent_queue, int(parent_id))
-    if _HELD.fullmatch(marker):  # QUEUE/held/...
-        marker_item = yield keys.get(marker, local)
-        result.is_held = bool(marker_item)
+    if _HELD.fullmatch(key):  # QUEUE/held/...
+        held_item = yield keys.get(key, local)
+        result.is_held = bool(held_item)
 
 
 def _read_steps(job: JobKeys, result: Details, now: float, local: str | None) -> Steps[None]:
     """Put the job's timeline into the result, with the children of its open gathers. Errors are
     noted in `result.gaps`."""
-    head_item = yield keys.get(job.steps, local)
-    if not head_item:
+    steps_item = yield keys.get(job.steps, local)
+    if not steps_item:
         return
     try:
-        stored = yield from stepreader.read_steps(job, head_item, local)
+        stored = yield from stepreader.read_steps(job, steps_item, local)
         entries = stored.entries()
         rows = timeline(entries, now)
         # Keep the newest STEPS_MAX rows, and at most as many older ones that are still waiting.
@@ -122,7 +127,7 @@ def _read_steps(job: JobKeys, result: Details, now: float, local: str | None) ->
         result.steps = kept_rows[-2 * STEPS_MAX :]
         result.omitted = len(rows) - len(result.steps)
 
-        # A gather's entry has the children's "ids" from their enqueue until it has their results.
+        # A gather's entry has "ids" only while its children are enqueued and it has no results.
         open_gathers = [
             key
             for key, row in rows.items()
@@ -131,8 +136,8 @@ def _read_steps(job: JobKeys, result: Details, now: float, local: str | None) ->
         for key in open_gathers[-_GATHERS_MAX:]:
             row = rows[key]  # the same dict as in `result.steps`
             row |= yield from _read_children(job, entries[key], result.gaps, local)
-            # If the gather and all its children have ended, but it has stored no results, then it
-            # has raised ChildError.
+            # A gather that raises ChildError stores its duration but no results, so it still looks
+            # open. Recognize it by that duration, and by all its children having ended.
             if row["seconds"] is not None and row["counts"].keys() <= _ENDED_STATES:
                 row["state"] = "failed"
     except RefusedError as error:
@@ -150,9 +155,10 @@ def waits_of(job: JobKeys, now: float) -> Steps[list[dict[str, Any]] | None]:
     request.
     """
     with contextlib.suppress(MalformedError, *UNREADABLE):
-        entries = yield from stepreader.read_small_steps(job)
+        entries = yield from stepreader.read_small_steps(job)  # {} if they are too large
         if entries is not None:
             waits = {key: entry for key, entry in entries.items() if not key.startswith("step ")}
+            # A failed gather also has the state "waiting", but it has a duration.
             return [
                 row
                 for row in timeline(waits, now).values()
@@ -173,7 +179,8 @@ def unstarted_of(job: JobKeys, local: str | None = None) -> Steps[Unstarted | No
 
 
 def progress_of(jobs: list[JobKeys], local: str | None = None) -> Steps[dict[JobKeys, str]]:
-    """Return the newest progress report of each job that has one, as JSON text."""
+    """Return the newest progress report of each job that has one, for display. It is JSON text, cut
+    off after _PROGRESS_LENGTH characters."""
     values = yield from _read_keys((job.progress for job in jobs), local)
     reports = {}
     for job in jobs:
@@ -184,23 +191,25 @@ def progress_of(jobs: list[JobKeys], local: str | None = None) -> Steps[dict[Job
 
 
 def _read_keys(names: Iterable[str], local: str | None) -> Steps[dict[bytes, bytes]]:
-    """Return the start of the value of each of these keys that exists.
+    """Return the value of each of these keys that exists, cut off after _VALUE_BYTES_MAX bytes.
 
     The keys have the form FOLDER/ID. They are read with listings, so that keys with neighbouring
     ids share a request.
     """
+    # A longer name is not a valid key, so it cannot exist.
     wanted = {key for key in map(to_bytes, names) if len(key) <= _KEY_BYTES_MAX}
     ordered = sorted(wanted)
     values: dict[bytes, bytes] = {}
-    start = 0  # the index of the first key in `ordered` that is not read yet
-    while start < len(ordered):
-        first_key = ordered[start]
+    first_unread = 0  # an index into `ordered`
+    while first_unread < len(ordered):
+        first_key = ordered[first_unread]
         folder, _, digits = first_key.rpartition(b"/")
         # Ask for as many rows as there are wanted keys among the next KEYS_PAGE ids. Keys are
-        # sorted as text, so that range ends where ids get another digit: from 950, it ends at 999.
+        # sorted as text, in which "1000" does not follow "999". So only count ids with the same
+        # number of digits: from 950, stop at 999.
         last_id = min(int(digits) + keys.KEYS_PAGE - 1, 10 ** len(digits) - 1)
-        end = bisect_right(ordered, b"%b/%d" % (folder, last_id), lo=start + 1)
-        limit = min(end - start, keys.KEYS_PAGE)
+        end = bisect_right(ordered, b"%b/%d" % (folder, last_id), lo=first_unread + 1)
+        limit = min(end - first_unread, keys.KEYS_PAGE)
         # A listing begins after a given key. So make up one that sorts just before the first key:
         # lower its last digit by one, and append the highest byte.
         after = first_key[:-1] + bytes([digits[-1] - 1, 0xFF])
@@ -211,7 +220,7 @@ def _read_keys(names: Iterable[str], local: str | None) -> Steps[dict[bytes, byt
             listed_up_to = rows[-1][0]  # the last row's key
         else:
             listed_up_to = folder + b"/\xff"  # after all ids in the folder
-        start = bisect_right(ordered, listed_up_to, lo=start + 1)
+        first_unread = bisect_right(ordered, listed_up_to, lo=first_unread + 1)
     return values
 
 
@@ -224,7 +233,8 @@ def _read_children(
     that are pending. `entry` is the gather's stored entry, and `gaps` gets a line if some children
     could not be found.
     """
-    # The entry has the children's ids, and their queues and task names as pairs (name, count).
+    # The entry has three lists, in the order of the children. "queues" and "tasks" are run-length
+    # encoded: ("mail", 3) stands for three children in a row.
     queues = _expand_runs(entry["queues"])
     task_names = _expand_runs(entry["tasks"])
     children = map(JobKeys, queues, map(int, entry["ids"]))
@@ -242,7 +252,8 @@ def _read_children(
             message = listed[child]
             reason = ""
             if not message.waiting:
-                reason = JobProgress.of(message, now_ms=0).reason  # of its last failure, or ""
+                # The reason of its last failure, or "". That does not depend on `now_ms`.
+                reason = JobProgress.of(message, now_ms=0).reason
             if reason:
                 state = "retrying"
                 failing.append((child, state, reason))
@@ -271,7 +282,8 @@ def _find_messages(
     """Return the messages of a gather's pending children, as far as they are worth showing.
 
     The first _PENDING_MAX children are looked up by id. Of the others, only those that are retrying
-    are searched for. If that search is incomplete, add a line to `gaps`.
+    are searched for. If that search is incomplete, add a line to `gaps`. `child_count` is the
+    number of all the gather's children.
     """
     listed: dict[JobKeys, Listed] = {}
     for child in pending[:_PENDING_MAX]:
@@ -283,7 +295,7 @@ def _find_messages(
             id=child.id,
             find=None,
             after=None,
-            preview=1,
+            preview=1,  # only one byte of the body
             requests_max=1,
         )
         if page:
@@ -300,11 +312,13 @@ def _find_messages(
             id=None,
             find=parent_reference,
             after=None,
-            preview=1,
+            preview=1,  # only one byte of the body
             requests_max=_SEARCHES_MAX,
         )
         listed |= {JobKeys(queue, message.id): message for message in page}
-        # `page.after` is set if the search has stopped before the end of the queue.
+        # The node finds retrying messages by scanning all delayed ones. `page.after` is set if that
+        # scan has stopped early. Nothing is missing, though, if the page already has every retrying
+        # message of the queue, or every child.
         if page.after and len(page) < min(page.counts.retrying, child_count):
             gaps.append("there are too many delayed messages to find all retrying children")
     return listed

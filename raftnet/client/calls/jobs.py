@@ -69,8 +69,8 @@ class JobBase:
     def __init__(self, client: Any, queue: bytes, message_id: int) -> None:
         (self.id,) = check_ids([message_id])
         self._client = client
-        self._queue = queue.decode("utf-8", "surrogateescape")
-        self._name = queue  # the queue's name as bytes
+        self._queue = queue.decode("utf-8", "surrogateescape")  # the queue's name as text
+        self._queue_bytes = queue
         self._key = jobs.job_key(queue, self.id)  # the key with the job's outcome
 
     def __repr__(self) -> str:
@@ -146,9 +146,9 @@ class JobBase:
         read within _PROGRESS_S.
         """
         deadline = clock() + _PROGRESS_S
-        query = listings.Query(self._name, messages.STATES["all"], self.id, body_bytes_max=0)
+        query = listings.Query(self._queue_bytes, messages.STATES["all"], self.id, body_bytes_max=0)
         try:
-            # The negative `wait_s` shortens the client's time limit.
+            # The time limit is `timeout_s + wait_s`, so a negative `wait_s` cuts it to _PROGRESS_S.
             page = yield from messages.read_page(
                 query, wait_s=min(_PROGRESS_S - self._client.timeout_s, 0.0)
             )
@@ -163,7 +163,8 @@ class JobBase:
             key = JobKeys(self._queue, self.id).unstarted
             item = yield from self._get_before(key, deadline)
             unstarted = Unstarted.of(item)
-            if unstarted.is_current:
+            if unstarted.is_current:  # the delay that this worker has set is not over yet
+                # The line of text reads "it waits for a worker that can start it; ...".
                 return JobProgress(progress.attempt, unstarted.reason, f"it {unstarted.text}")
         progress.running = message.state == "leased"
         return progress
@@ -185,23 +186,27 @@ class JobBase:
         with contextlib.suppress(RaftnetError):
             left_s = deadline - clock()
             if left_s > 0:
-                # `wait_s` is added to the client's time limit, so this reduces that to `left_s`.
+                # The time limit is `timeout_s + wait_s`. A negative `wait_s` cuts it to `left_s`.
                 wait_s = min(left_s - self._client.timeout_s, 0.0)
-                return (yield keys.get(key, local=None)._replace(wait_s=wait_s))
+                get = keys.get(key, local=None)  # from the leader
+                return (yield get._replace(wait_s=wait_s))
         return None
 
     def _send(self, name: str, value: object, nonce: str) -> Steps[bool]:
-        """Send the job the event `name`, and return whether it was stored.
+        """Send a workflow job the event `name`, which it may be waiting for. Return whether the
+        event was stored.
 
         A value that is bytes must be JSON already. Any other value is converted to JSON. `nonce` is
-        a unique text, which is used if the key that tracks the job's events has to be created.
+        a random text. If the job has no inbox key yet, `nonce` becomes the new inbox's unique id.
         """
+        # `json_data(None, x)` encodes x as JSON, and raises MalformedError if that is impossible.
         if isinstance(value, bytes):
             data = message_data(value, "event")
         else:
             data = message_data(json_data(None, value), "event")
-        if data is value:  # the value was given as bytes: check that they are JSON
-            json_data(None, read_json(data, "the event"))  # refuses NaN too
+        if data is value:  # the value was bytes, which `message_data` returns unchanged
+            # Only a check: decoding refuses invalid JSON, and encoding it again refuses NaN.
+            json_data(None, read_json(data, "the event"))
         return workflows.send_event(
             self._client._caller, JobKeys(self._queue, self.id), name, data, nonce
         )
@@ -213,8 +218,9 @@ class JobBase:
         if flag(running, "running"):
             outcomes = yield from cancelling.cancel_running(caller, self._queue, self.id)
         else:
-            outcomes = yield from messages.cancel(caller, self._name, self.id)
-        return not outcomes.failed
+            outcomes = yield from messages.cancel(caller, self._queue_bytes, self.id)
+        uncancelled_ids = outcomes.failed
+        return not uncancelled_ids
 
 
 class _Seen(NamedTuple):
@@ -239,7 +245,8 @@ def _read(key: bytes) -> Question[_Seen]:
 
 
 def _watch(key: bytes, from_index: int, wait_s: float) -> Question[_Seen]:
-    """Wait until a job's key changes after the log index `from_index`, and return its outcome.
+    """Return the request that waits for a job's key to change after the log index `from_index`. The
+    request's result is the job's new outcome.
 
     If `from_index` is 0, the watch begins with the key's current value, and ends at the first value
     that is not "pending". The result is None if `wait_s` ends first.
@@ -247,15 +254,20 @@ def _watch(key: bytes, from_index: int, wait_s: float) -> Question[_Seen]:
     watch = encode_watch(False, WatchWhat.KEY, from_index, key)  # False: not a local watch
     while_value = None
     if not from_index:
-        while_value = jobs.PENDING
+        while_value = jobs.PENDING  # keep waiting while the key has this value
     return Question(
         Kind.WATCH, watch, Kind.WATCH_EVENT, _read_event, wait_s=wait_s, while_value=while_value
     )
 
 
 def _read_event(_: CallerState, body: bytes) -> _Seen:
-    """Return the outcome in a WATCH_EVENT. An event without changes counts as an absent key."""
-    index, changes = decode_watch_event(body)
+    """Return the job's outcome from a WATCH_EVENT, with the log index at which it holds.
+
+    A watch from index 0 begins with an event for the key's current value. That event has no changes
+    if the key is absent. A change has the log index of its own entry. `event_index` is the index up
+    to which the node has reported all changes.
+    """
+    event_index, changes = decode_watch_event(body)
     if not changes:
-        return _Seen(JobOutcome.of(b""), index)
+        return _Seen(JobOutcome.of(b""), event_index)
     return _Seen(JobOutcome.of(changes[0].value), changes[0].index)

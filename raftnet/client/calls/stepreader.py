@@ -5,6 +5,8 @@ most of them are in further keys, the *parts*, and the head has the number of pa
 
 Reading the parts takes further requests. Meanwhile, the running job may append parts, or delete
 them and write other ones. The result is always the steps of one moment.
+
+The type `Steps[T]` is unrelated: it is a generator that yields requests and returns a T.
 """
 
 from typing import NamedTuple
@@ -32,16 +34,19 @@ class StoredSteps(NamedTuple):
 def read_steps(
     job: JobKeys, head_item: KeyItem | None, local: str | None = None
 ) -> Steps[StoredSteps]:
-    """Return a job's steps. `head_item` is the key `job.steps` as the caller has read it, or None
-    if that is absent. Steps without parts need no request. Raises ValueError if the head is
-    damaged."""
+    """Return a job's stored steps. Raises ValueError if the head is damaged.
+
+    `head_item` is the key `job.steps` as the caller has read it, or None if that is absent. A head
+    without parts needs no further request. `local` is the address of the node to read from, or None
+    for the leader.
+    """
     while head_item is not None:
         head = Head.decode(head_item.value)
         if not head.parts:
             return StoredSteps(head, [])
         parts = yield from list_keys(job.parts_prefix, local)
         stored = StoredSteps(head, parts)
-        if _are_parts_older(job, stored, head_item.version):
+        if _do_parts_match_head(job, stored, head_item.version):
             return stored
         # The job may have written meanwhile. If its head has changed, start again with the new one.
         newest_item = yield keys.get(job.steps, local)
@@ -53,7 +58,7 @@ def read_steps(
     return StoredSteps(Head(), [])
 
 
-def _are_parts_older(job: JobKeys, stored: StoredSteps, head_version: int) -> bool:
+def _do_parts_match_head(job: JobKeys, stored: StoredSteps, head_version: int) -> bool:
     """Return whether each part that the head counts was written before the head. That proves that
     they belong together, because a job writes its parts first and versions only rise."""
     older_keys = {key for key, version, _ in stored.parts if version < head_version}

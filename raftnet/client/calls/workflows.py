@@ -42,8 +42,8 @@ def send_event(
 
     This reads the inbox, then the message, and stores the event only if the inbox is unchanged. The
     job changes the inbox when it starts to wait, and deletes it when it succeeds. In both cases the
-    transaction fails, and this starts again. A missing inbox is first created, with the unique text
-    `nonce` in its value.
+    transaction fails, and this starts again. A missing inbox is first created. Its value contains
+    the unique text `nonce`, so that it cannot be mistaken for an earlier inbox that was deleted.
     """
     event_key = job.event(name)
     query = Query(queue_name(job.queue), messages.STATES["all"], job.id, body_bytes_max=0)
@@ -66,7 +66,8 @@ def send_event(
             when.append({"kv": job.inbox, "equals": inbox.value})
             operations = [
                 {"put": event_key, "value": data, "ttl": KEPT_S},
-                # The same value, but with a new version and time to live.
+                # Give the inbox a new version. A job that is about to wait checks that version, and
+                # so notices the event. The value stays, so other senders are not disturbed.
                 {"put": job.inbox, "value": inbox.value, "ttl": KEPT_S},
             ]
             # A waiting job is a delayed message. So is a job that has failed since it wrote the
@@ -85,6 +86,8 @@ def send_event(
             if inbox is not None:
                 return True
         except RefusedError as error:
+            # CONFLICT: a condition has failed. ABORTED: the promote has failed, because the message
+            # is no longer delayed. In both cases, the state has changed since it was read.
             if error.status not in (Status.CONFLICT, Status.ABORTED):
                 raise
             if error.status == Status.CONFLICT and getattr(error, "position", None) == 0:
@@ -94,8 +97,9 @@ def send_event(
 def wake_parents(caller: CallerState, requests: list[bytes]) -> Steps[None]:
     """Wake the workflows that wait for child jobs that have ended.
 
-    `requests` are the names of those children's `awaited` keys. Each key holds the queue and id of
-    the waiting parent, whose message is delayed. The keys are deleted, and the delays are ended.
+    A waiting parent is a delayed message. It asks to be woken by storing its queue and id in a key
+    of the child. `requests` are the names of such keys. This deletes the keys, and ends the
+    parents' delays.
     """
     parent_ids: dict[bytes, list[int]] = {}  # by queue
     batch_size = _OPERATIONS_MAX // 2  # each key needs two operations
@@ -103,7 +107,7 @@ def wake_parents(caller: CallerState, requests: list[bytes]) -> Steps[None]:
         operations = []
         for key in requests[start : start + batch_size]:
             operations += [{"get": key}, {"delete": key}]
-        results = yield from execute(caller, operations, when=None)
+        results = yield from execute(caller, operations, when=None)  # no conditions
         for item in results[::2]:  # the results of the gets
             if not item:
                 continue
@@ -127,9 +131,9 @@ def remove_leftovers(caller: CallerState, queue: str, ids: Sequence[int]) -> Ste
         if job.steps not in present and job.inbox not in present:
             continue
         # Delete the inbox first. No new event can be stored without it, so none is left behind.
-        yield from execute(caller, [{"delete": job.inbox}], when=None)
-        head_item = yield keys.get(job.steps, local=None)
-        children = yield from stepreader.read_unread_children(job, head_item)
+        yield from execute(caller, [{"delete": job.inbox}], when=None)  # no conditions
+        steps_item = yield keys.get(job.steps, local=None)
+        children = yield from stepreader.read_unread_children(job, steps_item)
         parts = yield from list_keys(job.parts_prefix)  # the further keys of large steps
         events = yield from list_keys(job.events_prefix)
         names: list[str | bytes] = [job.steps]
@@ -150,14 +154,14 @@ def redrive(
     """Move dead letters to the queue `to`, or back to their original queues if `to` is empty.
 
     Warn if workflows may have moved to a queue other than their original one. Their steps and
-    events are stored under that queue's name, so they do not move along.
+    events are stored under the original queue's name, and do not move along.
     """
     if ids is not None:
         ids = check_ids(ids)
     limit = checked_limit(limit)
     may_lose_steps = False
-    # Check before the move, because it erases the origins. A call that resumes an earlier request
-    # skips the check.
+    # Check before the move, because it erases the origins. Skip the check if this call repeats
+    # (resumes) an earlier redrive whose outcome is unknown. That redrive may have been executed.
     if to and not caller.client_state.resumed:
         may_lose_steps = yield from _may_lose_steps(queue, queue_name(to, "to"))
     moved = yield from queues.redrive(caller, queue, to, limit, ids)
@@ -170,10 +174,11 @@ def redrive(
 
 
 def _may_lose_steps(queue: bytes, to: bytes) -> Steps[bool]:
-    """Return whether moving the queue's messages to `to` may separate workflows from their steps.
+    """Return whether a redrive to `to` may separate workflows from their steps. The caller then
+    warns, but redrives all the same.
 
-    That is so if any of the first _SAMPLE messages comes from a queue other than `to` that has
-    stored steps or events.
+    Take the original queues of the first _SAMPLE messages, except `to`. The result is True if any
+    of these queues has stored steps or events.
     """
     try:
         page = yield from messages.read_page(
@@ -181,7 +186,7 @@ def _may_lose_steps(queue: bytes, to: bytes) -> Steps[bool]:
         )
     except RefusedError:  # an older cluster, or the move will be refused too
         return False
-    except NoAnswerError as error:
+    except NoAnswerError as error:  # this ends the caller's redrive before it is sent
         raise NoAnswerError(
             f"the redrive was not executed: {error}", known=True, problem=error.problem
         ) from None
@@ -197,7 +202,7 @@ def _may_lose_steps(queue: bytes, to: bytes) -> Steps[bool]:
                     return True
             except RefusedError:  # the origin is outside the token's prefix
                 break
-            except NoAnswerError:  # its shard is down: warn to be safe, but allow the move
+            except NoAnswerError:  # the origin's shard is down, so assume that it has steps
                 return True
     return False
 
