@@ -44,13 +44,15 @@ MayMove = Callable[[Group, int], bool]  # whether the group may move to the shar
 def group_of(slots: int, owner: int, rows: Collection[SlotLoad]) -> Group:
     """Return these slots as one group. `rows` has the load of each slot that is not empty.
 
-    For use in errors, the group also gets a name from its largest slot, and the name of a queue
-    that cannot move yet because of an `old_lease`, one from before the cluster was sharded.
+    For use in errors, the group also gets two names. One is the largest queue or key in its largest
+    slot. The other is a queue that cannot move yet, because it has a lease from before the cluster
+    was sharded.
     """
     total_load = reduce(Load.plus, (row.load for row in rows), Load())
     _, largest_name = max([(row.load.size, row.name) for row in rows], default=(0, b""))
-    old_lease = max([row.old_lease for row in rows], default=b"")  # any one that is not empty
-    return Group(slots, owner, total_load, largest_name, old_lease)
+    # `row.old_lease` is the name of such a queue, or empty. Take any that is not empty.
+    leased_queue = max([row.old_lease for row in rows], default=b"")
+    return Group(slots, owner, total_load, largest_name, leased_queue)
 
 
 def groups_of(slots: int, owner: int, rows: Iterable[SlotLoad]) -> list[Group]:
@@ -138,7 +140,8 @@ def plan(
 def _exchange(owners: Plan, staying: list[int], threshold: float, may_move: MayMove) -> bool:
     """Change `owners` by one exchange that evens out the data. Return False if there is none.
 
-    The shard with the least data gets a large group from a larger shard, and gives the same number
+    `owners` has the planned owner of each group; `group.owner` is its owner today. The shard with
+    the least data gets a large group from a larger shard. For each slot in that group, it gives one
     of its smallest slots in return. Two shards count as even while their sizes differ by at most
     the fraction `threshold` of their sum.
     """
@@ -147,8 +150,9 @@ def _exchange(owners: Plan, staying: list[int], threshold: float, may_move: MayM
         """Return the groups that are planned for `source`, and could go to `target` instead."""
         return [
             group
-            for group, owner in owners.items()
-            if owner == source and (target == group.owner or may_move(group, target))
+            for group, planned_owner in owners.items()
+            # A group may always stay with today's owner.
+            if planned_owner == source and (target == group.owner or may_move(group, target))
         ]
 
     sizes = dict.fromkeys(staying, 0)

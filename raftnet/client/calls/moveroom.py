@@ -4,7 +4,8 @@
   slots that can only move together.
 - A *parcel* is the data of one move. The command PACK makes it on the source shard.
 - A *load* is what that data needs: its `size` in the parcel, the memory for its `objects`, and its
-  `totals` of keys, schedules and so on. Sizes and memory are in bytes.
+  `totals` of keys, schedules and so on. Its `data_size` is `size` without a fixed overhead for each
+  key; users see that figure. Sizes and memory are in bytes.
 """
 
 from enum import IntEnum
@@ -17,7 +18,8 @@ from raftnet.wire.text.describevalues import describe_name, readable_size
 
 NAMED_MAX = 5  # the most groups that one error names
 _COPIES = 3  # the target's memory holds a parcel three times: as chunks, log entries and data
-_UNMEASURED_COPIES = 5  # like _COPIES, but including the objects, if their size is not known
+# The bytes of memory that a byte of a parcel is assumed to need, if only its size is known.
+_MEMORY_PER_UNMEASURED_BYTE = 5
 _NAME_BYTES_MAX = 60
 _MIB = 1024 * 1024
 _UNLIMITED = 1 << 62
@@ -60,25 +62,29 @@ class Space(NamedTuple):
         The load is known to fit, but its slots may have grown since it was read. So the limit is as
         high as all resources permit.
         """
-        # The target's memory holds the parcel _COPIES times. The objects of any further data were
-        # not measured, so each further byte is assumed to need _UNMEASURED_COPIES bytes.
+        # The target needs memory for _COPIES copies of the parcel, and `load.objects` bytes for the
+        # Python objects. The memory that is left decides how much the slots may have grown.
         spare_memory = self.room.memory - _COPIES * load.size - load.objects
-        growth_max = spare_memory // _UNMEASURED_COPIES
+        growth_max = spare_memory // _MEMORY_PER_UNMEASURED_BYTE
         # `size` includes a fixed overhead for each key, which does not count towards --max-size.
-        key_padding = load.size - load.data_size
-        return min(self.max_size + key_padding, self.parcel, self.room.disk, load.size + growth_max)
+        key_overhead = load.size - load.data_size
+        packable_size = self.parcel
+        return min(
+            self.max_size + key_overhead, packable_size, self.room.disk, load.size + growth_max
+        )
 
     def problem(self, group: Group) -> Problem | None:
-        """Return why the group does not fit, or None."""
+        """Return why the group does not fit, or None. A Problem's Rank says which limit it hits."""
         size, objects, totals = group.load
         target = f"shard {self.target}"
         shrink_or = "consume or delete some of the data, or "
-        if size > self.parcel:
+        packable_size = self.parcel
+        if size > packable_size:
             return Problem(
                 Rank.SOURCE,
                 group,
                 f"shard {self.source} has the memory to pack only "
-                f"{readable_size(self.parcel)} at once",
+                f"{readable_size(packable_size)} at once",
                 shrink_or + "restart its nodes with a higher --memory",
             )
         needed = _COPIES * size + objects  # the target holds it as chunks, log entries and data
@@ -108,7 +114,9 @@ class Space(NamedTuple):
                 )
         data_size = group.load.data_size
         if data_size > self.max_size:
-            advised_mib = data_size * 9 // 8 // _MIB + 1  # an eighth more, rounded up
+            # Advise an eighth more than today's size, rounded up. The pause in the advice is the
+            # time for which the slots are unavailable while they move.
+            advised_mib = data_size * 9 // 8 // _MIB + 1
             return Problem(
                 Rank.MAX_SIZE,
                 group,
@@ -121,15 +129,16 @@ class Space(NamedTuple):
 def unmeasured(size: int) -> Load:
     """Return the load for a parcel size that an older shard (state version 4) has estimated.
 
-    Such a shard does not report the memory for the objects. The target is assumed to need
-    _UNMEASURED_COPIES times the size in all, of which the parcel itself takes _COPIES times.
+    Such a shard does not report the memory for the objects. So assume that the target needs five
+    times the size in all. Three of these are the parcel's copies, as chunks, log entries and data.
+    The other two are counted as objects.
     """
-    return Load(size, objects=(_UNMEASURED_COPIES - _COPIES) * size)
+    return Load(size, objects=(_MEMORY_PER_UNMEASURED_BYTE - _COPIES) * size)
 
 
 def sizes_from_memory(reply: bytes, is_disk_full: bool) -> Sizes:
-    """Estimate a shard's room for a move from its leader's MEMORY_REPLY, if the shard is too old to
-    report that room itself.
+    """Estimate the result of the command SIZES for a shard that is too old for that command. The
+    result has the shard's free memory and disk space, from its leader's MEMORY_REPLY.
 
     This repeats the calculation of newer nodes (node/capacity/memory.py). A node is full at 90 % of
     its limit, and a move may fill the target up to 70 %. `is_disk_full` is used only if the reply
@@ -139,15 +148,16 @@ def sizes_from_memory(reply: bytes, is_disk_full: bool) -> Sizes:
     disk = decode_disk_use(reply)
     limit = limit or _UNLIMITED  # 0 means that the node has no limit
     if disk:
-        # A disk is full (90 %) when the space `needed` for the next snapshot is half of `needed` +
-        # `free`. So 70 % is 7/18 of that sum, and the room is what `needed` leaves of it.
+        # A disk's usage is `needed`, the space for the next snapshot. The disk is full when
+        # `needed` equals `free`, at half of their sum. Full means 90 % of the limit, so the limit
+        # is the sum * 50/90. A move may fill 70 % of the limit, which is the sum * 7/18.
         spare_disk = (disk.needed + disk.free) * 7 // 18 - disk.needed
         disk_room = spare_disk // 3  # a parcel is stored in the log, the snapshot and the pages
     elif is_disk_full:
         disk_room = 0
     else:
         disk_room = _UNLIMITED
-    # A PACK may fill the memory up to 90 %, and may always use the reserve of 5 %.
+    # A PACK may fill the memory up to 90 % of the limit. Even a full node may use another 5 %.
     packing_memory = max(limit * 9 // 10 - used, limit // 20)
     room = Room(
         parcel=packing_memory // 4,  # an older PACK needs four times the parcel's size
@@ -159,10 +169,13 @@ def sizes_from_memory(reply: bytes, is_disk_full: bool) -> Sizes:
 
 
 def text_of(problems: list[Problem]) -> str:
-    """Return the error text for these problems.
+    """Return the error text for these problems, such as "the slots of mail (20 MiB), logs (9 MiB)
+    cannot leave shard 2, because ...".
 
-    It describes only the problem that is hardest to overcome, which has the lowest rank. It names
-    the largest groups that have a problem of that rank on the same shard.
+    The text describes only one problem. A problem's `rank` is its kind, and the kinds are numbered
+    from the hardest to overcome to the easiest. So the lowest rank is chosen. The text names the
+    largest groups that have this kind of problem on the same shard, each by one of its queues or
+    keys.
     """
     hardest = min(problems, key=lambda problem: (problem.rank, -problem.group.load.size))
     owner = hardest.group.owner
@@ -186,10 +199,11 @@ def text_of(problems: list[Problem]) -> str:
 
 def _describe_group(group: Group) -> str:
     """Return the text that stands for a group in an error: the name of one of its queues or keys,
-    shortened if it is long, and the group's size unless that is 0."""
+    shortened if it is long, and the size of its data unless the group is empty."""
     text = describe_name(group.name[:_NAME_BYTES_MAX])
     if len(group.name) > _NAME_BYTES_MAX:
         text += "..."
-    if group.load.size:
+    is_empty = group.load.size == 0
+    if not is_empty:
         text += f" ({readable_size(group.load.data_size)})"
     return text

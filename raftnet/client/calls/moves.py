@@ -14,7 +14,8 @@ count as empty until a PACK says that one is too large.
   subscription or a dead-letter setting. Its *load* is the size and memory that its data needs.
 - A *Space* has the limits of one move: what the source can pack, and what the target can hold.
 - An *obstacle* is a reason that PACK gives for leaving slots behind. A *problem* is such a reason
-  with advice for the user (moveroom.py).
+  with advice for the user (moveroom.py). Its `rank` is its kind.
+- A shard's *share* is the number of slots that it has when all shards are even.
 - An *old lease* is a lease from before the cluster was sharded. Its queue cannot move until it
   ends.
 """
@@ -52,7 +53,7 @@ RETRY_S = 1.0  # between two attempts, each of which scans all names
 SETTLE_S = 2.0  # after a move, until all voters have reported its effect
 _POLL_S = 0.02
 _GROWTH_DIVISOR = 4  # a parcel of several groups leaves room to grow by a quarter
-_LINKED = "a subscription or a dead-letter setting"
+_KINDS_OF_LINK = "a subscription or a dead-letter setting"
 
 
 def deliver(router: Router) -> Steps[bool]:
@@ -115,11 +116,11 @@ class Moves:
         # When the command stops retrying. Each completed move postpones this.
         self._give_up_at = clock() + self._router.timeout_s
         # When the shards' reports of their room will include the last move (see SETTLE_S).
-        self._settled_at = 0.0
-        # The free disk space that each target is expected to have. It is used until `_settled_at`.
+        self._reports_stale_until = 0.0
+        # The free disk space that each target is expected to have. It is used until that time.
         self._disk_left: dict[int, int] = {}
         # Why a group could not move, by the group's slots and its target.
-        self._stuck: dict[tuple[int, int], Problem] = {}
+        self._failed_moves: dict[tuple[int, int], Problem] = {}
         self._full_targets: set[int] = set()  # targets that had no room for several groups
 
     def move(self, names: list[bytes], target: int) -> Steps[None]:
@@ -127,18 +128,22 @@ class Moves:
         need to be available."""
         store = self._store
         router = self._router
-        yield from needing_version_4(router.find_map(), "sharding requires")
-        if target > len(store.map.shards):  # the target may be newer than the client's map
+        # An older cluster gives the error "sharding requires state version 4, ...".
+        yield from needing_version_4(router.find_map(), subject="sharding requires")
+        # `store.map` is `router.routes.map`, or an empty map if that is None.
+        if target > len(store.map.shards):
+            # The target may be new. Reading the view of the client's first cluster updates the map.
             yield from store.view(router.routes.home)
         if router.routes.map is None:
             raise refusal(NOT_SHARDED)
+        # A removed shard counts as in use while it still has slots.
         if target not in store.map.in_use() or store.map.shards[target - 1].is_removed:
             raise refusal(f"there is no shard {target}: `raftnet shards` lists the shards")
         remaining = set_of(map(slot_of, names))
         while remaining:
             # Find the owner of the highest slot, and move all remaining slots of that owner.
             slot = remaining.bit_length() - 1
-            router.restart(router.timeout_s)
+            router.restart(router.timeout_s)  # each search gets a new time limit
             _, view = yield from router.locate(slot, router.routes.owner_of(slot))
             slots = view.map.slots_of(view.number) & remaining
             if view.number != target:
@@ -155,19 +160,22 @@ class Moves:
         """
         space = yield from self._read_space(source, target)
         sizes = yield from self._read_sizes(source, slots)
-        group = moveplans.group_of(slots, source, sizes.slots)
-        space = yield from self._recheck_space(group, space)
+        slot_loads = sizes.slots
+        group = moveplans.group_of(slots, source, slot_loads)
+        # Just after another move, the shards' reports of their free space may be stale.
+        space = yield from self._reread_if_stale(group, space)
         problem = space.problem(group)
         if problem:
             raise refusal(moveroom.text_of([problem]))
-        packed = yield from self._pack(space, group, count=0)  # 0: all slots or none
+        packed = yield from self._pack(space, group, slots_max=0)  # 0: all slots or none
         for obstacle in packed.obstacles:
             if obstacle.reason == Reason.LINK:
                 raise refusal(
                     f"{_link_text(obstacle)}: raftnet shards move "
                     + name_words([*names, obstacle.other], f"--to {target}")
                 )
-            # If the source reports its sizes, the next attempt checks the new size before its PACK.
+            # An older source reports a size only here, so raise now. With a newer source, the slots
+            # have grown since the check above, and the next attempt repeats that check.
             if obstacle.reason == Reason.SIZE and not self._reports_sizes(source):
                 raise refusal(moveroom.text_of([_problem_of(obstacle, space)]))
         if packed.obstacles:
@@ -186,7 +194,7 @@ class Moves:
         shards."""
         store = self._store
         yield from store.look()  # reads the state of all shards
-        master = store.map.owner_of(FIRST_SHARD)
+        master = store.map.owner_of(FIRST_SHARD)  # FIRST_SHARD is the pseudo-slot of the tokens
         if number == master:
             raise refusal(
                 f"shard {number} cannot be removed, because it has the master copy of "
@@ -194,16 +202,18 @@ class Moves:
             )
         if not 1 <= number <= len(store.map.shards):
             raise refusal(f"there is no shard {number}: `raftnet shards` lists the shards")
-        # The shard that leaves has to answer only if it still owns slots.
+        # Raise unless all shards are available. The shard that leaves is needed only if it still
+        # owns slots.
         store.need(
             shard for shard in store.map.in_use() if shard != number or shard in store.map.owners
         )
         yield from self._redistribute(leaving=number)
         removed_entry = store.map.shards[number - 1]._replace(is_removed=True)
         yield from store.change_list({number: removed_entry})
-        # A cluster that is listed, but has never joined the store, reports the shard number 0.
+        # `store.shards` has the shards that have answered, by number, and `sync` sends each the
+        # map. A cluster that has never joined (its `view.number` is 0) would join by getting it.
         if number in store.shards and not store.shards[number].view.number:
-            del store.shards[number]  # or `sync` would make it join
+            del store.shards[number]
         yield from store.sync()
         # Another command may have started a move to this shard meanwhile.
         yield from self._redistribute(leaving=number)
@@ -215,13 +225,15 @@ class Moves:
         shards are even. Raises RefusedError if slots that should move cannot."""
         store = self._store
         has_completed_plan = False
-        parcel_limits: dict[int, int] = {}  # the largest parcel that each source can make
+        # The largest parcel that each source can make, by shard number. `_read_groups` fills it.
+        parcel_limits: dict[int, int] = {}
 
         def may_move(group: Group, target: int) -> bool:
             return (
                 target not in self._full_targets
-                and (group.slots, target) not in self._stuck
+                and (group.slots, target) not in self._failed_moves
                 and not group.old_lease
+                # --max-size limits `data_size`, which is `size` without the keys' overhead.
                 and group.load.data_size <= self._max_size
                 and group.load.size <= parcel_limits[group.owner]
             )
@@ -234,27 +246,30 @@ class Moves:
                 if number != leaving and not store.map.shards[number - 1].is_removed
             ]
             # A rebalance evens out the data as well as the slots, if all sources report their
-            # sizes. The data keeps changing, so that is done only until one plan has been
-            # completed.
-            shares_data = leaving is None and all(map(self._reports_sizes, parcel_limits))
+            # sizes. The data keeps changing, so after a completed plan only the slots are evened
+            # out.
+            sources = parcel_limits.keys()
+            evens_out_data = leaving is None and all(map(self._reports_sizes, sources))
             planned = moveplans.plan(
-                groups, staying, leaving, may_move, shares_data and not has_completed_plan
+                groups, staying, leaving, may_move, evens_out_data and not has_completed_plan
             )
             if planned:
                 has_completed_plan = yield from self._carry_out(planned)
                 continue
 
-            # No possible move is left. A plan that ignores all limits shows the blocked moves.
-            ideal = moveplans.plan(groups, staying, leaving, lambda *_: True, shares_data)
+            # No possible move is left. A plan that ignores all limits shows the blocked moves,
+            # including those that would even out the data.
+            ideal = moveplans.plan(groups, staying, leaving, lambda *_: True, evens_out_data)
             blocked = {
                 group: target for group, target in ideal.items() if not may_move(group, target)
             }
             if blocked:
                 yield from self._refuse_or_wait(blocked)
-                has_completed_plan = False
+                has_completed_plan = False  # so that the next plan may include these moves
                 continue
 
-            # If a shard is still above its share, its groups have more slots than any shard lacks.
+            # A shard may still be above its share. Then each of its groups has too many slots to
+            # move without making the shards uneven again.
             surplus = moveplans.surplus_of(groups, staying)
             if leaving is None:
                 problems = [_too_many_linked(group) for group in groups if surplus[group.owner] > 0]
@@ -272,7 +287,7 @@ class Moves:
         """
         store = self._store
         for number in list(store.shards):
-            yield from self._wait_until_delivered(number, "nothing more was moved")
+            yield from self._wait_until_delivered(number, timeout_note="nothing more was moved")
         shard_map = store.map
         groups = []
         for number in sorted(set(shard_map.owners)):
@@ -280,14 +295,17 @@ class Moves:
             slot_loads = []
             if leaving is None or leaving == number:
                 sizes = yield from self._read_sizes(number, slots)
-                parcel_limits[number] = sizes.room.parcel
-                slot_loads = sizes.slots
+                parcel_limits[number] = sizes.room.parcel  # the most bytes that it can pack
+                slot_loads = sizes.slots  # a list with the load of each slot that is not empty
             groups += moveplans.groups_of(slots, number, slot_loads)
         return groups
 
     def _carry_out(self, planned: Plan) -> Steps[bool]:
         """Make the planned moves, beginning with the source and target that exchange the most data.
-        Returns False if a group could not move, so that the caller must plan again."""
+
+        Returns False if an attempt has failed, so that the caller must plan again. Moves to a
+        target that is already known to be full are skipped without an attempt.
+        """
         groups_by_route: dict[tuple[int, int], list[Group]] = {}  # by (source, target)
         for group, target in planned.items():
             groups_by_route.setdefault((group.owner, target), []).append(group)
@@ -297,57 +315,59 @@ class Moves:
 
         for source, target in sorted(groups_by_route, key=data_on, reverse=True):
             groups = groups_by_route[source, target]
-            stuck_before = len(
-                self._stuck
-            )  # `_stuck` records the moves that have proved impossible
+            failures_before = len(self._failed_moves)
             while groups and target not in self._full_targets:
                 space = yield from self._read_space(source, target)
-                space = yield from self._recheck_space(groups[0], space)
+                # Just after a move, the shards' reports of their free space may be stale.
+                space = yield from self._reread_if_stale(groups[0], space)
                 problem = space.problem(groups[0])
                 if problem:
-                    self._mark_stuck(problem, target)
+                    self._record_failed_move(problem, target)
                     del groups[0]
                     continue
-                have_all_moved = yield from self._move_group(space, _take_parcel(groups, space))
+                combined_group = _pop_groups_that_fit(groups, space)
+                have_all_moved = yield from self._move_group(space, combined_group)
                 if not have_all_moved:
                     return False
-            if len(self._stuck) > stuck_before:
+            if len(self._failed_moves) > failures_before:
                 return False
         return True
 
     def _move_group(self, space: Space, group: Group) -> Steps[bool]:
         """Move the group's slots in one parcel, and return whether all of them have moved.
 
-        An older source cannot report its sizes, so the move could not be checked beforehand. Such a
-        source packs as many slots as it can. The slots that it names as obstacles are then marked
-        as stuck, so that the next plan avoids them.
+        If the source reports its sizes, the move has been checked, and it packs all slots or none.
+        A source that cannot report them packs as many slots as it can. The slots that it names as
+        obstacles are recorded as failed moves, so that the next plan avoids them.
         """
         reports_sizes = self._reports_sizes(space.source)
         if reports_sizes:
-            count = 0  # all slots or none
+            slots_max = 0  # a special value: all slots or none
         else:
-            count = group.slots.bit_count()
-        packed = yield from self._pack(space, group, count)
-        stuck_before = len(self._stuck)
+            slots_max = group.slots.bit_count()
+        packed = yield from self._pack(space, group, slots_max)
+        failures_before = len(self._failed_moves)
         for obstacle in packed.obstacles:
             # PARCEL only says that another move is in progress.
             if not reports_sizes and obstacle.reason != Reason.PARCEL:
-                self._mark_stuck(_problem_of(obstacle, space), space.target)
-        # If nothing has moved or was marked as stuck, the next plan is the same, so pause first.
-        if packed.obstacles and not packed.slots and len(self._stuck) == stuck_before:
+                self._record_failed_move(_problem_of(obstacle, space), space.target)
+        # If nothing has moved and no failure was recorded, the next plan is the same, so pause
+        # first.
+        if packed.obstacles and not packed.slots and len(self._failed_moves) == failures_before:
             yield from self._wait_for(packed.obstacles[0])
         return packed.slots == group.slots
 
-    def _mark_stuck(self, problem: Problem, target: int) -> None:
+    def _record_failed_move(self, problem: Problem, target: int) -> None:
         """Record that a group cannot move to the target, so that the next plans avoid that move.
 
-        Once a target has lacked room for as many groups as an error can name (NAMED_MAX), it counts
-        as full and gets nothing more. Otherwise the plans would fill its share with empty slots.
+        Once a target has lacked room for five groups (NAMED_MAX), it counts as full and gets
+        nothing more. Otherwise it would get all the empty slots, which always fit. The shards would
+        then have the same number of slots, and only look even.
         """
-        self._stuck[problem.group.slots, target] = problem
+        self._failed_moves[problem.group.slots, target] = problem
         groups_without_room = 0
-        for (_, stuck_target), stuck_problem in self._stuck.items():
-            if stuck_target == target and stuck_problem.rank == Rank.TARGET:  # it lacked room
+        for (_, failed_target), failed_problem in self._failed_moves.items():
+            if failed_target == target and failed_problem.rank == Rank.TARGET:  # it lacked room
                 groups_without_room += 1
         if groups_without_room >= moveroom.NAMED_MAX:
             self._full_targets.add(target)
@@ -356,7 +376,7 @@ class Moves:
         """Raise RefusedError with the reason why these moves are blocked, or pause before a retry.
 
         `blocked` has the target of each group. A retry may succeed if the only problems are old
-        leases, or if no problem is found any more. A problem's `rank` is its kind.
+        leases, or if there is no problem at all.
         """
         problems = []
         spaces = {}  # by (source, target)
@@ -365,21 +385,26 @@ class Moves:
             if route not in spaces:
                 spaces[route] = yield from self._read_space(group.owner, target)
             space = spaces[route]
-            problem = self._stuck.get((group.slots, target)) or space.problem(group)
+            problem = self._failed_moves.get((group.slots, target)) or space.problem(group)
             if problem:
                 problems.append(problem)
-            elif group.old_lease:
+            elif group.old_lease:  # the name of a queue that has an old lease
                 problems.append(_problem_of(Obstacle(Reason.OLD_LEASE, group.old_lease), space))
         if not problems:
-            problems = list(self._stuck.values())
+            # A move may be blocked only because earlier failures have made its target count as
+            # full. Report those failures.
+            problems = list(self._failed_moves.values())
 
+        # For an old lease, the group's `name` is the queue that has the lease.
         leased_queues = [problem.group.name for problem in problems if problem.rank == Rank.LEASE]
         has_lasting_problem = len(problems) > len(leased_queues)
         if has_lasting_problem:
             raise refusal(moveroom.text_of(problems))
         # The old leases may end during the pause, so let the next plan try their groups again.
-        self._stuck = {
-            move: problem for move, problem in self._stuck.items() if problem.rank != Rank.LEASE
+        self._failed_moves = {
+            move: problem
+            for move, problem in self._failed_moves.items()
+            if problem.rank != Rank.LEASE
         }
         if leased_queues:
             yield from self._wait_for(Obstacle(Reason.OLD_LEASE, leased_queues[0]))
@@ -419,7 +444,7 @@ class Moves:
         """Wait until the source has no parcel, and return the limits for its next parcel. Raises an
         error unless the target can install a parcel, because a PACK cannot be undone."""
         store = self._store
-        yield from self._wait_until_delivered(source, "nothing more was moved")
+        yield from self._wait_until_delivered(source, timeout_note="nothing more was moved")
         for number in (source, target):  # read their state again; `need` raises if one is unusable
             try:
                 store.shards[number] = yield from store.state(self._router.routes.nodes_of(number))
@@ -428,6 +453,7 @@ class Moves:
             store.need([number])
         source_state = store.shards[source]
         target_state = store.shards[target]
+        # An older target may be unable to install a newer source's parcel.
         if source_state.leader.state_version > target_state.leader.state_version:
             raise refusal(
                 f"shards {source} and {target} have different state versions: finish the "
@@ -436,49 +462,58 @@ class Moves:
         if source_state.view.map.version < store.map.version:  # it may not know the target yet
             yield from store.send_map(source)
         source_sizes = yield from self._read_sizes(source)
-        room, totals_left, _ = yield from self._read_sizes(target)
+        packable_size = source_sizes.room.parcel
+        # The target's free memory and disk space, and how many more keys, schedules and so on it
+        # may hold.
+        target_room, counts_left, _ = yield from self._read_sizes(target)
         # Shortly after a move, the target's report may not include that move's disk space yet.
-        if clock() < self._settled_at:
-            expected_disk = self._disk_left.get(target, room.disk)
-            room = room._replace(disk=min(room.disk, expected_disk))
-        return Space(source, target, self._max_size, source_sizes.room.parcel, room, totals_left)
+        if clock() < self._reports_stale_until:
+            expected_disk = self._disk_left.get(target, target_room.disk)
+            target_room = target_room._replace(disk=min(target_room.disk, expected_disk))
+        return Space(source, target, self._max_size, packable_size, target_room, counts_left)
 
-    def _recheck_space(self, group: Group, space: Space) -> Steps[Space]:
+    def _reread_if_stale(self, group: Group, space: Space) -> Steps[Space]:
         """Return the limits by which to judge the group; normally `space` itself.
 
-        After a move, the shards' reports of their free space are unreliable until `_settled_at`. If
-        the group does not fit before then, wait for that time, and read the limits again.
+        For a short time after a move, the shards' reports of their free space are stale. If the
+        group does not fit during that time, wait for its end, and read the limits again.
         """
         if not space.problem(group):
             return space
-        left_s = self._settled_at - clock()
+        left_s = self._reports_stale_until - clock()
         if left_s <= 0:
             return space
         yield pause(left_s)
-        self._settled_at = 0.0
+        self._reports_stale_until = 0.0
         return (yield from self._read_space(space.source, space.target))
 
-    def _pack(self, space: Space, group: Group, count: int) -> Steps[Packed]:
+    def _pack(self, space: Space, group: Group, slots_max: int) -> Steps[Packed]:
         """Send a PACK, wait until the target has the packed slots, and return the PACK's result.
-        The source packs up to `count` of the group's slots; with 0, it packs all or none."""
+
+        With `slots_max` 0, the source packs all of the group's slots or none. Otherwise it packs up
+        to that many slots that fit and are not linked.
+        """
         store = self._store
         source = space.source
         target = space.target
         began = clock()
         nodes = self._router.routes.nodes_of(source)
+        bytes_max = space.limit(group.load)  # the slots may have grown, but the parcel must fit
         packed: Packed = yield from store.ask(
             nodes,
             Command(
-                moves.encode_pack(group.slots, target, count, space.limit(group.load)),
+                moves.encode_pack(group.slots, target, slots_max, bytes_max),
                 lambda _, payload: moves.decode_packed(payload),
             ),
         )
         if packed.slots:
-            yield from self._wait_until_delivered(source, "the move continues", packed.slots)
+            yield from self._wait_until_delivered(
+                source, timeout_note="the move continues", slots=packed.slots
+            )
             self._on_move(Move(source, target, packed.slots, packed.size, clock() - began))
             self._give_up_at = clock() + self._router.timeout_s  # progress renews the time limit
             # The target reports its new free space only after a while. Use an estimate until then.
-            self._settled_at = clock() + SETTLE_S
+            self._reports_stale_until = clock() + SETTLE_S
             self._disk_left[target] = max(space.room.disk - packed.size, 0)
         else:
             yield from store.view(nodes)  # updates the client's map
@@ -495,34 +530,37 @@ class Moves:
             text = f"{describe_name(obstacle.name)} has a lease from before the cluster was sharded"
         elif obstacle.reason == Reason.LINK:
             text = _link_text(obstacle)
-        else:
+        else:  # Reason.SIZE: the slots did fit when they were checked
             text = "the slots grow, or the free memory shrinks, too fast for a move"
+        # Set the router's time limit. `wait` then pauses, or raises with the text if time is up.
         self._router.restart(self._give_up_at - clock())
         return self._router.wait(f"{text}; run this again later", pause_s)
 
     def _wait_until_delivered(
-        self, number: int, outcome: str, slots: int = ALL_SLOTS
+        self, number: int, timeout_note: str, slots: int = ALL_SLOTS
     ) -> Steps[View]:
         """Wait until the shard has no parcel with any of these slots, and return its view. After a
-        timeout, the error's text ends with `outcome`, such as "nothing more was moved"."""
+        timeout, the error's text ends with `timeout_note`, such as "nothing more was moved"."""
         router = self._router
-        router.restart(router.timeout_s)
+        router.restart(router.timeout_s)  # a new time limit
         try:
             while True:
                 view = yield from router.view(router.routes.nodes_of(number))
                 if view.parcel is None or not view.parcel.slots & slots:
                     return view
+                # `wait` pauses, or raises NoAnswerError with this text if the time is up.
                 yield from router.wait(
                     f"its parcel has not reached shard {view.parcel.target}", _POLL_S
                 )
         except NoAnswerError as error:
             raise NoAnswerError(
-                f"timed out while waiting for shard {number} ({error.problem or error}); {outcome}",
-                known=True,
+                f"timed out while waiting for shard {number} ({error.problem or error}); "
+                f"{timeout_note}",
+                known=True,  # no request has an unknown outcome, because this only reads
             ) from None
 
 
-def _take_parcel(groups: list[Group], space: Space) -> Group:
+def _pop_groups_that_fit(groups: list[Group], space: Space) -> Group:
     """Remove the first group from the list, and as many of the next groups as fit into the same
     parcel. Return them as one group."""
     taken = groups.pop(0)
@@ -531,9 +569,9 @@ def _take_parcel(groups: list[Group], space: Space) -> Group:
         if load != taken.load:  # an empty group always fits
             # Leave a margin, because the slots may grow before they are packed.
             grown_load = Load(
-                load.size + load.size // _GROWTH_DIVISOR,
-                load.objects + load.objects // _GROWTH_DIVISOR,
-                load.totals,
+                load.size + load.size // _GROWTH_DIVISOR,  # bytes in the parcel
+                load.objects + load.objects // _GROWTH_DIVISOR,  # bytes of memory for objects
+                load.totals,  # the numbers of keys, schedules and so on, without a margin
             )
             if space.problem(taken._replace(load=grown_load)):
                 break
@@ -543,19 +581,20 @@ def _take_parcel(groups: list[Group], space: Space) -> Group:
 
 
 def _too_many_linked(group: Group) -> Problem:
-    """Return the problem of a group that has too many slots for a rebalance to move it."""
+    """Return the problem of a group that has too many slots for a rebalance to move it. Any other
+    shard that took the group would exceed its share."""
     return Problem(
         Rank.LINK,
         group,
-        "more slots are linked than another shard lacks",
-        f"remove {_LINKED} between them",
+        reason="more slots are linked than another shard lacks",
+        advice=f"remove {_KINDS_OF_LINK} between them",
     )
 
 
 def _link_text(obstacle: Obstacle) -> str:
     return (
         f"{describe_name(obstacle.name)} is linked with {describe_name(obstacle.other)} by "
-        + _LINKED
+        + _KINDS_OF_LINK
     )
 
 
@@ -565,7 +604,8 @@ def _problem_of(obstacle: Obstacle, space: Space) -> Problem:
     # `name` is a queue or key in the slot, `other` a queue that is linked with it, and `size` the
     # source's estimate if the slot is too large.
     reason, name, other, size = obstacle
-    group = Group(1 << slot_of(name), space.source, moveroom.unmeasured(size), name)
+    load = moveroom.unmeasured(size)  # guesses the memory that data of this size needs
+    group = Group(1 << slot_of(name), space.source, load, name)
     if reason == Reason.LINK:
         return Problem(
             Rank.LINK,
@@ -573,4 +613,8 @@ def _problem_of(obstacle: Obstacle, space: Space) -> Problem:
             _link_text(obstacle),
             "raftnet shards move " + name_words([name, other], f"--to {space.target}"),
         )
-    return space.problem(group) or Problem(Rank.LEASE, group, "of an old lease", "wait")
+    size_problem = space.problem(group)
+    if size_problem:
+        return size_problem
+    # The error reads "... cannot leave shard 2, because of an old lease: wait".
+    return Problem(Rank.LEASE, group, reason="of an old lease", advice="wait")
