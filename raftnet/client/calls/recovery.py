@@ -3,8 +3,9 @@
 Both need an answer from every other shard, and restoring.py decides the owners. As in store.py, a
 command may be interrupted anywhere and run again.
 
-- A *restored* shard was started from a backup, and serves nothing until it is resumed. A *lost*
-  shard is one that the operator has given up.
+- A *restored* shard was started from a backup, and serves nothing until it is resumed. A *removed*
+  shard stays in the list, but gets no slots. A *lost* shard is a removed one that the operator has
+  given up with its data.
 - The *map* has the *list* of shards, numbered from 1, and the owner of each slot (a hash bucket of
   names). The *master* is the shard with the master copy of the list and of the tokens.
 - A *view* is one shard's copy of the map, with its own state. Its `number` is 0 until it has
@@ -29,6 +30,7 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.shards import LOST_ID, ShardMap, Takeover, View
 
 _PAUSE_S = 0.2  # before another round
+_PROBE_S = LOOK_S / 2  # the time limit for a node that is expected to be gone
 _CLOCK_BEHIND = (
     "ids and fencing tokens may repeat: the shards' counters are ahead of this "
     "machine's clock, so they have risen only by the numbers of one day"
@@ -72,13 +74,13 @@ class Recovery:
         ]
         if not survivors:
             raise refusal("no shard would be left: restore one from a backup instead")
-        master = min(survivors)
+        master = min(survivors)  # if the master is lost, the lowest remaining shard takes over
         if not store.shards[master].view.number:  # it is listed, but has not joined yet
             yield from store.send_map(master)
-        # If the master changes below, the new one must know all tokens before it can create one.
+        # `change_list` may make this shard the new master. It must know all tokens before then.
         yield from store.gather_tokens(master)
-        # Raise an error if any surviving shard has failed meanwhile.
-        store.need_answers(list(store.problems.keys() - {*numbers}))
+        failed_survivors = list(store.problems.keys() - {*numbers})
+        store.need_answers(failed_survivors)  # raises unless the list is empty
         lost_entries = {
             number: store.map.shards[number - 1]._replace(cluster_id=LOST_ID, is_removed=True)
             for number in numbers
@@ -109,21 +111,24 @@ class Recovery:
         not ready counts as such a node. Raises RefusedError if a node there refuses the client's
         token."""
         store = self._store
+        # Contact only this address, with the client's credentials, whatever its cluster id.
         nodes = store.router.routes.home.of_other_cluster([address])
-        nodes.nobody = None  # do not report an outage
+        nodes.nobody = None  # remove the callback that warns when no node can be reached
         question = read(
             shards.encode_shards(), lambda _, payload: shards.decode_view(payload), local=address
         )
         try:
-            view = yield from store.ask(nodes, question, limit_s=LOOK_S / 2)
+            view = yield from store.ask(nodes, question, limit_s=_PROBE_S)
         except RaftnetError as error:
             endpoint = nodes.endpoint
             code = getattr(error, "code", None)  # only a refusal has a code
+            # TokenTooNewError means that the node has not learned of the token's creation yet.
             is_refused = (
                 isinstance(error.__cause__, TokenTooNewError) or code == ErrorCode.UNAUTHENTICATED
             )
             # A node of the shard may not know the client's token, but would accept the secret file.
-            if is_refused and endpoint.credentials and not endpoint.secret_key:
+            uses_token = endpoint.credentials and not endpoint.secret_key
+            if is_refused and uses_token:
                 raise refusal(
                     f"a node at {address} refuses this token, and may belong to shard "
                     f"{number}: use the secret file (--secret FILE)"
@@ -148,20 +153,23 @@ class Recovery:
                 f"this needs shard {first}, which does not answer: {store.problems[first]}"
                 "; if it was restored, add its new address to the command; if it is lost for good, "
                 f"see `raftnet shards remove {all_missing} --accept-loss`",
-                known=True,
+                known=True,  # no request has an unknown outcome
             )
-        store.need_answers(store.refusing - {*giving_up})
+        store.need_answers(store.refusing - {*giving_up})  # raises unless this set is empty
         for number, shard in store.shards.items():
             if shard.view.is_restored:
                 yield from self._check_original_is_gone(number)
-            # A store with a lost shard needs the command TAKE_OVER, which older shards lack.
+            # A store with a lost shard needs the command TAKE_OVER. `knows_losses` says whether
+            # this shard supports it.
             if (giving_up or store.map.lost) and not shard.knows_losses:
                 raise refusal(
                     f"shard {number} has an older state version than this needs: upgrade "
                     "raftnet on all of its nodes (`status` shows their versions)"
                 )
         if giving_up or store.map.lost:
-            self._number_by_clock()  # raises now, before any change, if the clock is unusable
+            # After a shard is lost, new ids are derived from this machine's clock. Check that clock
+            # now, before anything is changed. The call raises if the date is implausible.
+            self._counter_from_clock()
 
     def _check_original_is_gone(self, number: int) -> Steps[None]:
         """Raise an error if the cluster from which a shard was restored still answers. Two clusters
@@ -173,7 +181,7 @@ class Recovery:
             return
         nodes = store.router.routes.home.of_other_cluster(listed.addresses)
         nodes.pin(listed.cluster_id)  # accept an answer only from the original cluster
-        nodes.nobody = None  # do not report an outage
+        nodes.nobody = None  # remove the callback that warns when no node can be reached
         try:
             status = yield from store.ask(
                 nodes,
@@ -183,7 +191,7 @@ class Recovery:
                     Kind.STATUS_REPLY,
                     lambda _, body: requests.decode_status(body),
                 ),
-                limit_s=LOOK_S / 2,
+                limit_s=_PROBE_S,
             )
         except RaftnetError:  # the original is gone
             return
@@ -192,19 +200,19 @@ class Recovery:
             "of its nodes before its backup takes its place"
         )
 
-    def _number_by_clock(self) -> int:
+    def _counter_from_clock(self) -> int:
         """Return the number to which the counters jump after the loss of a shard.
 
         The lost shard's counters are unknown. So the number is derived from the current time, and
         grows faster than counters normally do. Raises RefusedError if the date is implausible.
         """
-        number = counters.number_at(self._now())
-        if number is None:
+        counter = counters.number_at(self._now())
+        if counter is None:
             raise refusal(
                 f"this machine's clock must show {counters.DATES}, to choose unused ids "
                 "and fencing tokens: set the clock"
             )
-        return number
+        return counter
 
     # --- new owners
 
@@ -212,7 +220,7 @@ class Recovery:
         """Give every slot an owner among the shards that answered the last `store.look`. If a
         shard's map or parcel changes meanwhile (_Overtaken), try again, ROUNDS times at most."""
         store = self._store
-        if store.map.lost:
+        if store.map.lost:  # even the removed shards that still run must learn which are lost
             yield from self._look_at_removed()
         for _ in range(ROUNDS):
             with suppress(_Overtaken):
@@ -226,10 +234,13 @@ class Recovery:
     def _look_at_removed(self) -> Steps[None]:
         """Add the removed shards that are still running to `store.shards`.
 
-        A lost shard could still send such a shard a parcel. So they too must be told of the loss.
+        A lost shard could still send a parcel to a removed shard. So the removed shards must also
+        learn which shards are lost.
         """
         store = self._store
         for number, listed in enumerate(store.map.shards, 1):
+            # All shards in use have answered by now. So one that is not in `store.shards` is
+            # removed.
             if not listed.is_lost and number not in store.shards:
                 with suppress(NoAnswerError, RefusedError):
                     shard = yield from store.look_at(number)
@@ -254,7 +265,8 @@ class Recovery:
         a shard changes meanwhile."""
         store = self._store
         if store.map.lost:
-            # Tell the shards which ones are lost, so that they refuse those from now on.
+            # Send each shard the client's map, which marks the lost shards. From then on, the shard
+            # refuses their parcels.
             for number in list(store.shards):
                 yield from store.send_map(number)
         # Two equal readings show that no move is in progress.
@@ -263,22 +275,22 @@ class Recovery:
         newest = store.map  # merged from all these views
         if restoring.differ(earlier_views, views):
             raise _Overtaken
-        # After a loss, all shards must have the same list of shards.
+        # If any shard is lost, all others must have the same list of shards.
         if newest.lost and any(view.map.shards != newest.shards for view in views.values()):
             raise _Overtaken
         restored = [number for number, view in views.items() if view.is_restored]
-        if not restored and not newest.lost:  # another command has resumed them
+        if not restored and not newest.lost:  # another command has done all the work
             return
-        maps, losses = restoring.plan(views, newest)
-        if losses and not accepts_loss:
+        maps, data_losses = restoring.plan(views, newest)
+        if data_losses and not accepts_loss:
             raise refusal(
-                f"slots have moved since the backup: {'; '.join(losses)}. Restore a "
+                f"slots have moved since the backup: {'; '.join(data_losses)}. Restore a "
                 "newer backup, or run this again with --accept-loss"
             )
-        self.losses += [line for line in losses if line not in self.losses]
+        self.losses += [line for line in data_losses if line not in self.losses]
         if newest.lost:
             yield from self._take_over(views, maps)
-        for number in restored:
+        for number in restored:  # each adopts its own planned map, and serves requests again
             yield from store.give_map(number, maps[number], resumes=True)
 
     def _take_over(self, views: dict[int, View], maps: dict[int, ShardMap]) -> Steps[None]:
@@ -287,14 +299,20 @@ class Recovery:
         The counters of all shards jump ahead too, so that they repeat none of the lost shard's ids.
         `views` and `maps` are by shard number.
         """
+        # Read the highest counter of all shards, with a TAKE_OVER that changes nothing: it sets no
+        # counter, and takes back no parcel (`entry`). It fails unless the shard's map is `seen`.
         highest = 0
-        for number, view in views.items():  # an empty TAKE_OVER only reads the counters
+        for number, view in views.items():
             shard_highest = yield from self._send_take_over(
                 number, Takeover(counter=0, entry=0, seen=view.map)
             )
             highest = max(highest, shard_highest)
-        counter = self._number_by_clock()
-        if counter < highest:  # the clock is of no use, so skip one day's worth of numbers
+        # The lost shard's counters are unknown. A value derived from the time grows faster than
+        # counters normally do, so it should be beyond them.
+        counter = self._counter_from_clock()
+        if counter < highest:
+            # Even the known counters are beyond that value. Instead add as much as it grows in one
+            # day, and warn that ids may repeat.
             counter = highest + counters.NUMBERS_PER_DAY
             self.losses.append(_CLOCK_BEHIND)
 

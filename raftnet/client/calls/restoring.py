@@ -29,12 +29,12 @@ _LISTED_MAX = 60  # characters; a longer list of slots is only counted
 
 
 class _Copy(NamedTuple):
-    """The data of a slot on the shard `number`. Copies compare as tuples, and the greatest one
-    wins."""
+    """The data of a slot on the shard with the number `shard`. Copies compare as tuples, and the
+    greatest one wins."""
 
     is_served: bool
     epoch: int
-    number: int
+    shard: int
     is_in_parcel: bool = False
 
 
@@ -56,14 +56,14 @@ def plan(views: dict[int, View], newest: ShardMap) -> tuple[dict[int, ShardMap],
     view by its number, and `newest` is the merge of all their maps."""
     restored = [number for number, view in sorted(views.items()) if view.is_restored]
     # The heirs are the shards that get the slots of which no copy is left.
-    if newest.lost:
+    if newest.lost:  # the set of lost shards; their slots are spread over all that remain
         heirs = [number for number in sorted(views) if not newest.shards[number - 1].is_removed]
-    else:
+    else:  # only a restore has lost data, and the first restored shard takes these slots
         heirs = restored[:1]
     in_transit = _slots_in_transit(views, newest)  # the source shard of each such slot
-    copies = _copies(views, newest.lost)
+    copies = _copies(views, newest.lost)  # for each slot, the remaining copies of its data
     rows: dict[int, list[tuple[int, int, int]]] = {number: [] for number in views}
-    # The slots of each kind of loss, by a text that has {} in their place.
+    # Maps a text such as "shard 2 starts empty in {}" to the slots that it applies to.
     losses: defaultdict[str, list[int]] = defaultdict(list)
 
     for slot in range(SLOTS):
@@ -71,17 +71,18 @@ def plan(views: dict[int, View], newest: ShardMap) -> tuple[dict[int, ShardMap],
         owner = newest.owners[slot]
         epoch = newest.epochs[slot]
         if best and best.is_served:
-            owner = best.number
+            owner = best.shard
             epoch = best.epoch
         elif slot not in in_transit:
             if best:
-                owner = best.number
-            elif owner not in restored:
+                owner = best.shard
+            elif owner not in restored:  # no copy is left; a restored owner keeps the empty slot
                 owner = heirs[slot % len(heirs)]
             loss = _describe_loss(owner, best, epoch)
             if loss:
                 losses[loss].append(slot)
-            epoch += _EPOCH_STEP  # so that the new row wins over any that a client may have seen
+            # Add two, to beat even a row from one further move that only a client has seen.
+            epoch += _EPOCH_STEP
 
         for number, view in views.items():
             # A parcel's target keeps the row from before the move, until it installs the parcel.
@@ -140,15 +141,18 @@ def _copies(views: dict[int, View], lost: set[int]) -> list[list[_Copy]]:
     """Return a list of the remaining copies of each slot's data. A shard has a copy if its own map
     names it as the owner, or if the slot is in its parcel for a lost shard."""
     copies: list[list[_Copy]] = [[] for _ in range(SLOTS)]
-    for number, view in views.items():
+    for shard_number, view in views.items():
         for slot, owner in enumerate(view.map.owners):
+            # `view.number` is `shard_number`, or 0 if the shard has not joined the store yet.
             if owner == view.number:
                 is_served = not view.is_restored
-                copies[slot].append(_Copy(is_served, view.map.epochs[slot], number))
+                copies[slot].append(_Copy(is_served, view.map.epochs[slot], shard_number))
         if view.parcel is not None and view.parcel.target in lost:
             for slot, epoch in view.parcel.rows:
                 # The label has the epoch after the move, but the data is from before it.
-                copy = _Copy(is_served=False, epoch=epoch - 1, number=number, is_in_parcel=True)
+                copy = _Copy(
+                    is_served=False, epoch=epoch - 1, shard=shard_number, is_in_parcel=True
+                )
                 copies[slot].append(copy)
     return copies
 

@@ -118,31 +118,33 @@ class Router:
     def at(self, nodes: Nodes, request: Any, limit_s: float | None = None) -> Any:
         """Return a copy of the request that is addressed to the shard `nodes`.
 
-        The copy gets the call's remaining time, but at most `limit_s`. A request that waits at the
-        node keeps its own time limit.
+        The copy's time limit is the call's remaining time, but at most the argument `limit_s`,
+        which defaults to `timeout_s`. A request that waits at the node keeps its own time limit.
         """
         if request.wait_s > 0:
             return request._replace(nodes=nodes)
         if limit_s is None:
             limit_s = self.timeout_s
         left_s = min(self._deadline - clock(), limit_s)
-        # A negative `wait_s` shortens the client's time limit.
+        # A request's time limit is `timeout_s + wait_s`. A negative `wait_s` cuts it to `left_s`.
         return request._replace(nodes=nodes, wait_s=min(left_s - self.timeout_s, 0.0))
 
     def wait(self, problem: str, at_least_s: float = 0.0) -> Steps[None]:
         """Pause before another attempt. The pause is `at_least_s` the first time, and then grows.
 
-        Raises NoAnswerError with the text `problem` if too little time would be left afterwards.
+        Raises NoAnswerError with the text `problem` if too little time would be left afterwards. A
+        first attempt without a pause is always allowed.
         """
         if self._is_stopped():
             raise _Stopped
         pause_s = max(self._pause_s, at_least_s)
         self._pause_s = min(max(1.5 * self._pause_s, PAUSE_S_MIN), PAUSE_S_MAX)
+        # Keep PAUSE_S_MAX in reserve for the attempt that follows the pause.
         is_out_of_time = clock() + pause_s + PAUSE_S_MAX >= self._deadline
         if is_out_of_time and pause_s:
             raise NoAnswerError(
                 f"the request timed out and was not executed: {problem}",
-                known=True,
+                known=True,  # the outcome is known: the request was not executed
                 problem=problem,
             )
         if pause_s:
@@ -175,10 +177,12 @@ class Router:
         None if the cluster is not a shard."""
         if self.routes.map is None:
             try:
-                # With NO_SHARD, the read ends with MOVED as soon as any server has sent a map.
+                # `view` stores the map in `routes`. If the home does not answer, the client asks
+                # the other servers for their map. With the subject NO_SHARD, the client then ends
+                # this read with a MOVED of its own, as soon as it has a map. That is a success too.
                 yield from self.view(self.routes.home, about=NO_SHARD)
             except RefusedError as error:
-                if not self.routes.should_follow(error):
+                if not self.routes.should_follow(error):  # any error but that MOVED
                     raise
 
     def owner(self, slot: int) -> Steps[Nodes]:
@@ -188,25 +192,27 @@ class Router:
         update the map from another shard.
         """
         routes = self.routes
-        if routes.is_needed:  # the store may be sharded
+        if routes.is_needed:  # a map is needed, because the store may be sharded
             yield from self.find_map()
         nodes = routes.owner_of(slot)
         if not nodes.is_suspect or routes.map is None:
             return nodes
-        nodes.is_suspect = False
-        # The call that got no answer may have asked another shard for the map a moment ago.
+        nodes.is_suspect = False  # check only once; the next call without an answer sets it again
+        # `asked_at` is when the client last asked another shard for the map during this shard's
+        # outage. If that was a moment ago, do not ask again.
         if clock() < nodes.asked_at + ASK_EVERY_S_MAX:
             return nodes
-        others = [
+        candidates = [
             routes.nodes_of(number)
             for number, shard in enumerate(routes.map.shards, 1)
             if not shard.is_removed
         ]
-        others.sort(key=lambda candidate: candidate.is_suspect)  # the suspect shards come last
-        for other in others[:_OTHER_SHARDS_MAX]:
+        candidates.sort(key=lambda candidate: candidate.is_suspect)  # the suspect shards come last
+        for other in candidates[:_OTHER_SHARDS_MAX]:
             if other is not nodes:
                 with contextlib.suppress(RaftnetError):
                     time_left_s = self._deadline - clock()  # most of it is kept for the call itself
+                    # Reading a view updates the client's map.
                     yield from self.view(other, limit_s=min(OTHER_SHARD_S, time_left_s / 4))
                     break
         return routes.owner_of(slot)
@@ -223,7 +229,7 @@ class Router:
             try:
                 view = yield from self.view(nodes, about=slot)
             except RefusedError as error:
-                if not _is_rerouted(error):
+                if not _is_rerouted_by_client(error):
                     raise
                 continue  # the shard is unreachable, and the client's map now names another owner
             if routes.owner_of(slot) is not nodes:  # the view has named another owner
@@ -242,6 +248,7 @@ class Router:
     def follow(self, subjects: list[Subject], nodes: Nodes) -> Steps[Nodes]:
         """Return the shard that owns all subjects, after the shard `nodes` has answered MOVED.
         Raises RefusedError if the subjects are on different shards."""
+        # Pause if this is not the call's first MOVED. The text is for the error if time runs out.
         yield from self.wait("the name keeps moving between shards")
         nodes, view = yield from self.locate(slot_of(subjects[0]), nodes)
         for subject in subjects:
@@ -305,9 +312,10 @@ class Router:
         already answered MOVED, `refusal` is that error."""
         nodes = refuser or self.routes.home
         subjects = subjects_of(request.command[OPERATION_AT:])
-        # Receipts of several slots may be on several shards. `receipts_at` is 0 if there are none.
+        # A command with receipts of several slots may have to be split among shards. `receipts_at`
+        # returns the offset of the receipts in the command, or 0 if the command has no receipts.
         if len(subjects) > 1 and receipts_at(request.command[OPERATION_AT:]):
-            if refusal:
+            if refusal:  # without a refusal, `refuser` may be set, but has not been asked
                 return (yield from self._send_receipts(request, refuser=nodes))
             return (yield from self._send_receipts(request, refuser=None))
         try:
@@ -336,7 +344,7 @@ class Router:
     ) -> Steps[Any]:
         """Send a request to the owner of its subjects, follow each MOVED, and return the result.
 
-        `refusal` is the MOVED of the shard `nodes`, if the request was already sent there. A
+        If the shard `nodes` has already answered the request with MOVED, `refusal` is that error. A
         request without subjects goes to `nodes`.
         """
         if refusal is None and subjects:
@@ -350,7 +358,9 @@ class Router:
                         raise
                     refusal = error
                     continue
-            if _is_rerouted(refusal):  # the client's map already has the new owner
+            if _is_rerouted_by_client(refusal):
+                # The shard was unreachable, and the client has learned from another shard that the
+                # subject has a new owner. So there is a subject, and the map is up to date.
                 nodes = self.routes.owner_of(slot_of(subjects[0]))
             elif not subjects or EVERY_SLOT in subjects or NO_SHARD in subjects:
                 raise refusal  # there is no single owner to look for
@@ -371,10 +381,12 @@ class Router:
         }
         outcomes = [0] * len(receipts)
         while pending:
-            places = list(pending)
+            places = list(pending)  # an error in `_next_part` concerns all pending receipts
             try:
                 nodes, places = yield from self._next_part(pending, refuser)
-                refuser = nodes  # in case it answers MOVED
+                # If this shard answers MOVED, it is the refuser in the next round. After a success,
+                # `refuser` is reset below.
+                refuser = nodes
                 part_outcomes = yield self.at(nodes, _with_receipts(request, receipts, places))
             except (RefusedError, NoAnswerError) as error:
                 if self.routes.should_follow(error):
@@ -384,8 +396,10 @@ class Router:
                 has_all_receipts = len(places) == len(pending)
                 if is_first_part and (has_all_receipts or _was_not_executed(error)):
                     raise
-                self.caller.newest = None  # no resume token, because there were several requests
-                raise _partly_settled(error) from error
+                # `newest` records the last request, so that the user can resume it. A call of
+                # several requests cannot be resumed.
+                self.caller.newest = None
+                raise _unknown_outcome_error(error) from error
             refuser = None
             for place, outcome in zip(places, part_outcomes, strict=True):
                 outcomes[place] = outcome
@@ -396,6 +410,7 @@ class Router:
         """Return a part for each shard that has some of the command's receipts, to be sent at the
         same time. Returns an empty list if the command must be sent whole: it is resumed, has no
         receipts, or has all of them on one shard."""
+        # `receipts_at` returns the offset of the receipts in the command, or 0 if it has none.
         if self.caller.client_state.resumed or not receipts_at(request.command[OPERATION_AT:]):
             return []
         receipts = _receipts_of(request)
@@ -420,7 +435,9 @@ class Router:
     def join(self, request: Command[Any], parts: list[Part], results: list[Any]) -> Any:
         """Return the result of a split command. `results` has the outcomes or the error of each
         part. Raises an error if any part has failed."""
-        self.caller.newest = None  # no resume token, because there were several requests
+        # `newest` records the last request, so that the user can resume it. A call of several
+        # requests cannot be resumed.
+        self.caller.newest = None
         errors = [result for result in results if isinstance(result, BaseException)]
         for error in errors:
             if not isinstance(error, RefusedError | NoAnswerError):
@@ -428,8 +445,8 @@ class Router:
         have_all_failed = len(errors) == len(parts)
         if have_all_failed and all(_was_not_executed(error) for error in errors):
             raise errors[0]
-        if errors:
-            raise _partly_settled(errors[0]) from errors[0]
+        if errors:  # some parts were executed, or may have been
+            raise _unknown_outcome_error(errors[0]) from errors[0]
         # Put the outcomes back into the order of the receipts, and decode them as one reply.
         placed_outcomes: list[tuple[int, int]] = []
         for part, part_outcomes in zip(parts, results, strict=True):
@@ -461,17 +478,22 @@ class Router:
     # --- reads
 
     def question(self, question: Question[Any], refusal: RefusedError | None = None) -> Steps[Any]:
-        """Execute a READ at its shard, or a listing at every shard that may have rows for it.
-        `refusal` is the MOVED of the client's home, if the READ was already sent there."""
+        """Execute a READ, and return its result.
+
+        Most go to one shard. A *listing* of queues, keys or the like has the subject EVERY_SLOT,
+        and goes to every shard that may have rows for it. If the client's home has already answered
+        the READ with MOVED, `refusal` is that error.
+        """
         subjects = subjects_of(question.body[READ_AT:])
         if subjects != [EVERY_SLOT]:  # one shard can answer
             return self._send(question, subjects, self.routes.home, refusal)
-        # One slot is enough if the caller wants only the rows of one name (`about`). The same holds
-        # if the client's token (`grant`) is limited to a prefix whose names are all in one slot.
-        about = question.about or subject_of_prefix(self.routes.home.grant.prefix)
-        if about == EVERY_SLOT:
+        # One slot is enough if the caller wants only the rows of one name, `question.about`. The
+        # same holds if the client's token is limited to a prefix whose names are all in one slot.
+        # For any other token, `subject_of_prefix` returns EVERY_SLOT.
+        subject = question.about or subject_of_prefix(self.routes.home.grant.prefix)
+        if subject == EVERY_SLOT:
             return self._listing(question, ALL_SLOTS)
-        return self._listing(question, 1 << slot_of(about))
+        return self._listing(question, 1 << slot_of(subject))
 
     def _listing(self, question: Question[Page], slots: int) -> Steps[Page]:
         """Return one page of a listing of the set `slots`, merged from the pages of their owners.
@@ -481,11 +503,12 @@ class Router:
         """
 
         def read(caller: CallerState, body: bytes) -> Any:
-            owned, plain_reply = split_part(body)
+            owned, plain_reply = split_part(body)  # the shard's set of slots, and the rest
             return owned, question.read(caller, plain_reply), caller.read_index
 
         command = question.body[1:]  # without the READ's mode
-        partial: Any = question._replace(
+        # With READ_PARTIAL, a shard lists only its own names, and says which slots it owns.
+        shard_question: Any = question._replace(
             body=requests.encode_read(requests.READ_PARTIAL, command), read=read
         )
         while True:
@@ -497,11 +520,14 @@ class Router:
                 slot = unlisted.bit_length() - 1  # the highest one
                 nodes = yield from self.owner(slot)
                 try:
+                    # `about` lets the client look for the slot's new owner if this shard is down.
                     owned, page, read_index = yield from self._page(
-                        nodes, partial._replace(about=slot), needs_all=slots == ALL_SLOTS
+                        nodes,
+                        shard_question._replace(about=slot),
+                        needs_all_shards=slots == ALL_SLOTS,
                     )
                 except RefusedError as error:
-                    if not _is_rerouted(error):
+                    if not _is_rerouted_by_client(error):
                         raise
                     continue
                 newly_listed = owned & unlisted
@@ -515,23 +541,29 @@ class Router:
                 if not owned & (1 << slot):  # the client's map is out of date
                     yield from self.locate(slot, nodes)
                 unlisted &= ~owned
+            # The shards have separate logs, but there is room for only one index. Use the first.
             self.caller.read_index = read_indexes[0]
             limit = int.from_bytes(question.body[-_LIMIT_BYTES:])  # the command's row limit
             has_more, rows = merge(pages, limit)
             if rows or not has_more:
                 return has_more, rows
+            # More rows follow, but none can be returned, because `merge` has dropped those of slots
+            # that have moved. An empty page gives the caller no name to continue from, so start
+            # again.
             yield from self.wait("names keep moving between shards")
 
-    def _page(self, nodes: Nodes, question: Question[Any], needs_all: bool) -> Steps[Any]:
+    def _page(self, nodes: Nodes, question: Question[Any], needs_all_shards: bool) -> Steps[Any]:
         """Ask one shard for its page of a listing, and return the reply.
 
-        If the listing needs all shards (`needs_all`), the first attempt has a short time limit.
-        Only a shard that is slow but alive gets a second attempt with the remaining time.
+        If the listing needs all shards, the first attempt has a short time limit, so that a dead
+        shard is reported soon. Only a shard that is slow but alive gets a second attempt with the
+        remaining time.
         """
-        if not needs_all:
+        if not needs_all_shards:
             return (yield self.at(nodes, question))
         try:
             try:
+                # LISTING_S is enough for a failover. Use a sixth of `timeout_s` if that is more.
                 first_limit_s = max(LISTING_S, self.timeout_s / _LISTING_PART)
                 return (yield self.at(nodes, question, first_limit_s))
             except NoAnswerError as error:
@@ -541,6 +573,8 @@ class Router:
             return (yield self.at(nodes, question))
         except NoAnswerError as error:
             problem = f"shard {nodes.shard} does not answer ({error.problem or error})"
+            # A name's slot depends only on its text before the first slash. So all names with a
+            # prefix that includes a slash are on one shard.
             raise NoAnswerError(
                 f"the listing needs every shard, but {problem}: retry later, or "
                 "use a prefix that includes a slash",
@@ -569,10 +603,11 @@ def _with_receipts(
     request: Command[Any], receipts: list[tuple[int, int]], places: list[int]
 ) -> Command[Any]:
     """Return the command with only the receipts at these places. Its result is their outcomes."""
-    command = request.command[OPERATION_AT:]
-    before_receipts = command[: receipts_at(command)]
+    unprefixed = request.command[OPERATION_AT:]  # without the length prefix
+    before_receipts = unprefixed[: receipts_at(unprefixed)]
     chosen = [receipts[place] for place in places]
     return Command(
+        # `encode_counted` adds the new length prefix.
         encode_counted(before_receipts + queuecommands.encode_receipts(chosen)),
         lambda _, payload: queueresults.decode_outcomes_result(payload),
         request.wait_s,
@@ -586,7 +621,7 @@ def _was_not_executed(error: BaseException) -> bool:
     return getattr(error, "known", True)
 
 
-def _partly_settled(error: BaseException) -> NoAnswerError:
+def _unknown_outcome_error(error: BaseException) -> NoAnswerError:
     """Return the error for a split command of which some parts may have been executed."""
     return NoAnswerError(
         "some of the receipts, which are on several shards, may have been "
@@ -596,7 +631,7 @@ def _partly_settled(error: BaseException) -> NoAnswerError:
     )
 
 
-def _is_rerouted(error: RefusedError) -> bool:
+def _is_rerouted_by_client(error: RefusedError) -> bool:
     """Return whether the error is a MOVED that the client has made itself.
 
     While a shard is unreachable, the client reads the map from other shards. If that map names
@@ -608,31 +643,32 @@ def _is_rerouted(error: RefusedError) -> bool:
 def merge(pages: list[tuple[Page, int | None]], limit: int) -> Page:
     """Merge the pages of several shards into one page of at most `limit` rows.
 
-    Each page comes with the set of slots whose rows to use, or with None to use all of its rows.
-    The result stops at the earliest end of an incomplete page, because that shard's next rows are
-    unknown.
+    Each page comes with the set of slots whose rows to use, or with None to use all of its rows. If
+    more rows follow a shard's page, they are unknown. So the result must not go beyond the last row
+    of any such page.
     """
     rows = []
-    incomplete_ends = []  # (last row, number of rows) of each page after which more rows follow
+    ends_with_more = []  # (last row, number of rows) of each page after which more rows follow
     for (has_more, page_rows), slots in pages:
         for row in page_rows:
             if slots is None or slots & (1 << slot_of(row[0])):  # a row begins with its name
                 rows.append(row)
         if has_more and page_rows:
-            incomplete_ends.append((page_rows[-1], len(page_rows)))
+            ends_with_more.append((page_rows[-1], len(page_rows)))
     rows.sort()
-    if incomplete_ends:
-        last_row, page_length = min(incomplete_ends)
+    if ends_with_more:
+        last_row, page_length = min(ends_with_more)
         rows = [row for row in rows if row <= last_row]
-        # A row that is alone on its page may not be a real item, but only the name at which the
-        # shard stopped searching. Leave it for the next page, if there are other rows to return.
+        # A shard that has searched without finding anything returns one placeholder row, the name
+        # at which it stopped. The caller recognizes a placeholder only if it is alone on the page.
+        # So if this row could be one, and there are other rows, leave it for the next page.
         if page_length == 1 and len(rows) > 1 and rows[-1] is last_row:
             rows.pop()
-    has_more = bool(incomplete_ends) or len(rows) > limit
+    has_more = bool(ends_with_more) or len(rows) > limit
     return has_more, rows[:limit]
 
 
-def _shortened(subject: Subject) -> Subject:
+def _root_for_display(subject: Subject) -> Subject:
     """Return a name's root, such as `mail` for `mail/jobs/7`, to show in an error. Return the
     subject itself if it is not a name, or if its root is in another slot."""
     if not isinstance(subject, bytes):
@@ -645,18 +681,20 @@ def _shortened(subject: Subject) -> Subject:
 
 def _two_shards_error(view: View, first: Subject, other: Subject) -> RefusedError:
     """Return the error for a command whose subjects are on two shards. `view` is from the owner of
-    `first`. The error shows the command that brings the subjects together, if there is one."""
+    `first`. If possible, the error advises a `raftnet shards move` that puts both on one shard."""
 
     def shown(subject: Subject) -> str:
         if isinstance(subject, bytes):
             return describe_name(subject)
         return "the queue of a receipt"
 
-    first = _shortened(first)
-    other = _shortened(other)
+    # Show `mail` for `mail/jobs/7`. A root is used only if it has the same slot as the full name.
+    first = _root_for_display(first)
+    other = _root_for_display(other)
     owner = view.map.owner_of(slot_of(other))
     names = [subject for subject in (first, other) if isinstance(subject, bytes)]
-    if isinstance(other, bytes):  # advise moving `other` to the shard of `first`
+    # The advice lists both names. Moving the one that is already on the target does nothing.
+    if isinstance(other, bytes):  # `other` moves to the shard of `first`
         target = view.number
     else:  # `other` has no name by which to move it, so `first` must move
         target = owner

@@ -35,8 +35,8 @@ LOOK_S = 4.0  # the time limit for each shard that a command can do without; a f
 NOT_SHARDED = "this cluster is not sharded: add a second cluster with `raftnet shards add ADDRESS`"
 ROUNDS = 5  # the attempts at a change that another command may overtake
 _TOKENS_AT_ONCE = 1_000
-# The bits of the list's version that one master counts up. A new master increments the bits above.
-_MASTER_VERSION_BITS = (1 << 32) - 1
+# One master counts up the low 32 bits of the list's version. A new master increments the rest.
+_LOW_32_BITS = (1 << 32) - 1
 _NEW_CLUSTER = "start a new cluster with empty data directories"
 
 
@@ -69,7 +69,7 @@ def refusal(text: str) -> RefusedError:
     return RefusedError(ErrorCode.BAD_REQUEST, text)
 
 
-def _unfinished(number: int) -> str:
+def _unfinished_removal_advice(number: int) -> str:
     """Return the advice for a lost shard whose removal has not finished."""
     return (
         f"shard {number} is still being given up: run `raftnet shards remove {number} "
@@ -82,7 +82,8 @@ class Store:
 
     `shards` has the state of each shard that has answered, by its number. `problems` says why a
     shard is not among them. `refusing` has the numbers of those missing shards that are up, but
-    refuse the command's credentials.
+    refuse the command's credentials. `map` is the client's map, `router.routes.map`, or an empty
+    map while that is None.
     """
 
     def __init__(self, router: Router) -> None:
@@ -115,12 +116,12 @@ class Store:
         return needing_version_4(self.router.view(nodes, limit_s, learns), "sharding requires")
 
     def state(self, nodes: Nodes, limit_s: float | None = None) -> Steps[ShardState]:
-        """Read a cluster's view and its leader's status. The view is merged into the client's map
-        only if the cluster belongs to this store."""
-        view = yield from self.view(nodes, limit_s, learns=False)
+        """Read a cluster's view and its leader's status. The view is merged into the client's map,
+        unless the client already has the map of a different store."""
+        view = yield from self.view(nodes, limit_s, learns=False)  # does not merge it yet
         if self.router.routes.map is None or view.map.store_id == self.map.store_id:
             self.router.routes.learn(view)
-        leader = yield from self.ask(
+        leader_status = yield from self.ask(
             nodes,
             Question(
                 Kind.STATUS,
@@ -131,7 +132,7 @@ class Store:
             ),
             limit_s,
         )
-        return ShardState(nodes, view, leader)
+        return ShardState(nodes, view, leader_status)
 
     # --- looking
 
@@ -141,8 +142,8 @@ class Store:
         """Ask all shards for their state, and fill `shards`, `problems` and `refusing` again.
 
         `elsewhere` are addresses of shards that the list may not have. The shards in `without` are
-        not asked. If the cluster is not sharded, raise RefusedError if `needs_shards`, and
-        otherwise treat it as shard 1.
+        not asked. An unsharded cluster raises RefusedError. With `needs_shards` false, it counts as
+        shard 1 instead.
         """
         routes = self.router.routes
         self.shards = {}
@@ -166,7 +167,8 @@ class Store:
             raise refusal(NOT_SHARDED)
 
         for address in elsewhere:
-            shard = yield from self.state(routes.home.of_other_cluster([address]))
+            nodes = routes.home.of_other_cluster([address])  # with the same credentials
+            shard = yield from self.state(nodes)
             if not shard.view.number or shard.view.map.store_id != self.map.store_id:
                 raise refusal(
                     f"{address} is not a shard of this store: check the address, or use "
@@ -184,7 +186,7 @@ class Store:
                 self.shards[number] = yield from self.look_at(number)
             except (NoAnswerError, RefusedError) as error:
                 self.leave_out(number, error)
-        self._refuse_strays()
+        self._raise_if_former_shard()
         # A newer map may have shown that a shard that did not answer is removed or lost.
         self.problems = {
             number: problem
@@ -193,14 +195,15 @@ class Store:
         }
 
     def look_at(self, number: int) -> Steps[ShardState]:
-        """Return the state of one shard, from its listed addresses. A cluster with another id is
-        accepted there if it is a restored copy of that shard."""
+        """Return the state of one shard, from its listed addresses. If a cluster with another id
+        answers, accept it only if it is a restored copy of that shard."""
         nodes = self.router.routes.nodes_of(number)
         try:
             return (yield from self.state(nodes, LOOK_S))
         except RefusedError as error:
             if error.code != ErrorCode.WRONG_CLUSTER:
                 raise
+            # Ask the same addresses again, without expecting the listed cluster id.
             shard = yield from self.state(nodes.of_other_cluster(nodes.servers), LOOK_S)
             if (shard.view.number, shard.view.map.store_id) != (number, self.map.store_id):
                 raise
@@ -217,14 +220,16 @@ class Store:
         ):
             self.refusing.add(number)
 
-    def _refuse_strays(self) -> None:
-        """Raise an error if a cluster has answered as a shard that the store no longer has."""
+    def _raise_if_former_shard(self) -> None:
+        """Raise RefusedError if a cluster has answered as a shard that the store no longer has."""
         for number, shard in self.shards.items():
             if number in self.map.lost:
                 raise refusal(
                     f"{shard.leader.address} is a node of shard {number}, which was "
                     "given up as lost: stop its nodes, and use another shard's address"
                 )
+            # The list does not have this number. A master may have added the cluster, and have been
+            # lost before the other shards got the new list.
             if self.map.lost and number > len(self.map.shards):
                 raise refusal(
                     f"{shard.leader.address} was added by a shard that was then given "
@@ -233,11 +238,11 @@ class Store:
 
     def need_answers(self, numbers: Iterable[int]) -> None:
         """Raise an error if any of these shards is lost, has refused the command's credentials, or
-        has not answered."""
-        self._refuse_strays()
+        has not answered. Also raise if a shard that the store no longer has is still answering."""
+        self._raise_if_former_shard()
         for number in numbers:
             if number in self.map.lost:
-                raise refusal(_unfinished(number))
+                raise refusal(_unfinished_removal_advice(number))
             if number in self.refusing:
                 raise refusal(f"this needs shard {number}, which refuses: {self.problems[number]}")
             if number in self.problems:
@@ -245,7 +250,7 @@ class Store:
                     f"this needs shard {number}, which does not answer: {self.problems[number]}; "
                     "if it is lost for good, restore its backup or see `raftnet shards remove "
                     f"{number} --accept-loss`",
-                    known=True,
+                    known=True,  # no request has an unknown outcome
                 )
 
     def need(self, numbers: Iterable[int]) -> None:
@@ -262,7 +267,8 @@ class Store:
                 raise refusal(f"shard {number} {state}: run `raftnet shards sync` first")
 
     def unsynced(self) -> list[str]:
-        """Return a line about each shard that the last `sync` has left out, with what to do."""
+        """Return a line of advice for each shard that the last `sync` has left out, and for each
+        lost shard whose slots have no new owner yet."""
         left_out = {}  # by shard: the problem, and how to run the sync again
         for number, problem in self.problems.items():
             if number in self.refusing:
@@ -277,13 +283,16 @@ class Store:
             for number, (problem, how) in sorted(left_out.items())
         ]
         lost_with_slots = self.map.lost & set(self.map.owners)
-        return lines + [_unfinished(number) for number in sorted(lost_with_slots)]
+        return lines + [_unfinished_removal_advice(number) for number in sorted(lost_with_slots)]
 
     # --- bringing shards up to date
 
     def look_and_sync(self, looks: bool = True) -> Steps[list[str]]:
-        """Sync the shards after a change, and return a warning for each that was not updated. If
-        `looks` is false, the states from the last `look` are used."""
+        """Pass a change that one shard has made on to the others. Return a warning for each shard
+        that was not updated.
+
+        `looks` says whether to call `look` first. Pass False if the caller has just done that.
+        """
         try:
             if looks:
                 yield from self.look()
@@ -299,11 +308,14 @@ class Store:
         the list and the tokens stay as they are, and only the map is sent.
         """
         master = self.map.first
-        if master in self._serving():
-            entries = {number: self.shards[number].entry for number in self._serving()}
+        if master in self._answered_and_not_restored():
+            entries = {
+                number: self.shards[number].entry for number in self._answered_and_not_restored()
+            }
             yield from self.change_list(entries)
         yield from self._for_each(self.send_map)
-        if master in self._serving():
+        if master in self._answered_and_not_restored():
+            # First give the master the token changes that only other shards know.
             yield from self.gather_tokens(master)
             master_nodes = self.shards[master].nodes
 
@@ -312,14 +324,14 @@ class Store:
 
             yield from self._for_each(copy_tokens_to, skip=master)
 
-    def _serving(self) -> list[int]:
+    def _answered_and_not_restored(self) -> list[int]:
         """Return the numbers of the shards that have answered, without the restored ones."""
         return sorted(number for number, shard in self.shards.items() if not shard.view.is_restored)
 
     def _for_each(self, update: Callable[[int], Steps[None]], skip: int = 0) -> Steps[None]:
         """Run `update(number)` for each shard that has answered and is not restored, except `skip`.
         A shard that fails is recorded in `problems`, and the others are still updated."""
-        for number in self._serving():
+        for number in self._answered_and_not_restored():
             try:
                 if number != skip:
                     yield from update(number)
@@ -342,18 +354,21 @@ class Store:
         """
         for _ in range(ROUNDS):
             new_list = self._list_with(entries)
-            master = self.map._replace(shards=new_list).first  # the master after the change
-            if master != self.map.first and not new_list[self.map.first - 1].is_lost:
+            next_master = self.map._replace(shards=new_list).first
+            changes_master = next_master != self.map.first
+            # Only the loss of the current master may change the master; a plain removal may not.
+            if changes_master and not new_list[self.map.first - 1].is_lost:
                 raise refusal(
                     f"shard {self.map.first} now has the master copy of the list of "
                     "shards, so it cannot be removed"
                 )
-            self.need_answers([master])
-            yield from self.send_map(master)
-            # The list is built again, because `send_map` may have read a newer map.
+            self.need_answers([next_master])
+            # Bring the master up to date. If that sends anything, the master's map is read back,
+            # which may change `self.map`. So the list is built again below.
+            yield from self.send_map(next_master)
             if self._list_with(entries) == self.map.shards:
                 return
-            yield from self._propose(master, self._list_with(entries))
+            yield from self._propose(next_master, self._list_with(entries))
         raise refusal("other commands keep changing the list of shards: run this one again")
 
     def _list_with(self, entries: dict[int, Shard]) -> tuple[Shard, ...]:
@@ -375,11 +390,12 @@ class Store:
         else:
             # A new master continues at the next multiple of 2**32. That is above any version that
             # the lost master may have used, even one that this command has not seen.
-            version = (old.version | _MASTER_VERSION_BITS) + 1
+            version = (old.version | _LOW_32_BITS) + 1
         new = old._replace(shards=listed, version=version)
         if not old.shards:  # the first list creates the store
             new = new._replace(store_id=self.shards[master].leader.cluster_id)
-        # If the list names another master, another command has just changed it. Then send nothing.
+        # The caller has built `listed` from the newest map, but may have chosen `master` earlier.
+        # If another command has changed the master in between, send nothing.
         if new.first == master:
             yield from self.give_map(master, new)
 
@@ -426,10 +442,10 @@ class Store:
 
         def revoke(number: int) -> Steps[None]:
             nodes = self.shards[number].nodes
-            rows = yield from self._read_tokens(nodes)
-            ids = [row.id for row in rows if row.name == name]
+            stored_tokens = yield from self._read_tokens(nodes)
+            ids = [token.id for token in stored_tokens if token.name == name]
             if ids:
-                yield from self._copy_tokens(nodes, serial=0, revoked=ids, rows=[])
+                yield from self._change_tokens(nodes, revoked=ids, added=[])
 
         return self._for_each(revoke, skip=self.map.first)
 
@@ -437,49 +453,52 @@ class Store:
         """Give the target the source's new tokens and its revocations.
 
         Tokens have ascending serial numbers, and a shard's `token_serial` is the highest that it
-        has seen. Suppose that this is 9 on the source, which lacks the target's token 7. Then the
-        source has seen that token, so it must have been revoked.
+        has seen. For example, the source's `token_serial` is 9, and only the target has token 7.
+        The source has seen token 7 and no longer has it, so token 7 was revoked.
         """
-        # Repeat until nothing is left to copy, because a slower sync may add a token meanwhile.
+        # Repeat until nothing is left to copy. Another command's sync may be running too, and may
+        # give the target a token that has been revoked since.
         for _ in range(ROUNDS):
             target_view = yield from self.view(target)
-            target_rows = yield from self._read_tokens(target)
+            target_tokens = yield from self._read_tokens(target)
             source_view = yield from self.view(source)
-            source_rows = yield from self._read_tokens(source)
+            source_tokens = yield from self._read_tokens(source)
             target_serial = target_view.token_serial
             source_serial = source_view.token_serial
 
             seen_by_source = {
-                row.id for row in target_rows if tokens.serial_of(row.id) <= source_serial
+                token.id for token in target_tokens if tokens.serial_of(token.id) <= source_serial
             }
-            revoked = sorted(seen_by_source - {row.id for row in source_rows})
-            new_rows = [
-                row
-                for row in source_rows
-                if target_serial < tokens.serial_of(row.id) <= source_serial
+            revoked = sorted(seen_by_source - {token.id for token in source_tokens})
+            new_tokens = [
+                token
+                for token in source_tokens
+                if target_serial < tokens.serial_of(token.id) <= source_serial
             ]
-            new_rows.sort(key=lambda row: row.id)
+            new_tokens.sort(key=lambda token: token.id)
             if not revoked and target_serial >= source_serial:
                 return
 
             # Only the last batch sets the serial, when the target has all tokens up to it.
-            while len(new_rows) > _TOKENS_AT_ONCE:
-                batch = new_rows[:_TOKENS_AT_ONCE]
-                yield from self._copy_tokens(target, serial=0, revoked=revoked, rows=batch)
-                del new_rows[:_TOKENS_AT_ONCE]
-            yield from self._copy_tokens(target, source_serial, revoked, new_rows)
+            while len(new_tokens) > _TOKENS_AT_ONCE:
+                batch = new_tokens[:_TOKENS_AT_ONCE]
+                yield from self._change_tokens(target, revoked, added=batch)
+                del new_tokens[:_TOKENS_AT_ONCE]
+            yield from self._change_tokens(target, revoked, new_tokens, source_serial)
+        # This text is shown as the reason why a shard was not updated.
         raise refusal("its tokens keep changing")
 
-    def _copy_tokens(
-        self, nodes: Nodes, serial: int, revoked: list[int], rows: list[TokenRow]
+    def _change_tokens(
+        self, nodes: Nodes, revoked: list[int], added: list[TokenRow], seen_serial: int = 0
     ) -> Steps[None]:
-        """Send a TOKEN_COPY, which deletes the tokens with the ids `revoked` and adds `rows`.
+        """Make a shard delete the tokens with the ids `revoked`, and store the tokens `added`.
 
-        The shard then counts all serial numbers of tokens up to `serial` as seen. Pass 0 to claim
-        no further ones.
+        Tokens have ascending serial numbers, and a shard records up to which number it has seen
+        them all. Later syncs copy only the tokens above that number. This raises it to
+        `seen_serial`; 0 leaves it unchanged.
         """
         return self.ask(
-            nodes, Command(tokens.encode_token_copy(serial, revoked, rows), lambda *_: None)
+            nodes, Command(tokens.encode_token_copy(seen_serial, revoked, added), lambda *_: None)
         )
 
     def _read_tokens(self, nodes: Nodes) -> Steps[list[TokenRow]]:
@@ -502,25 +521,27 @@ class Store:
     def add(self, addresses: list[str]) -> Steps[int]:
         """Make the cluster at these addresses a shard without slots, and return its number."""
         yield from self.look(needs_shards=False)
-        master = self.map.first
+        master = self.map.first  # 1 for an unsharded cluster, which `look` has stored as shard 1
         if self.map.shards:
-            self.need([master])
-        new = yield from self._candidate(addresses, self.shards[master])  # checks that it may join
+            self.need([master])  # raises unless the master is available
+        # Read the new cluster's state, and check that it may join.
+        new_shard = yield from self._candidate(addresses, self.shards[master])
+        new_cluster_id = new_shard.leader.cluster_id  # from its leader's status
         for _ in range(ROUNDS):  # propose a list with the new cluster until the map has it
             # An unsharded cluster has no list yet, and becomes shard 1.
             listed = self.map.shards or (self.shards[1].entry,)
             ids = [shard.cluster_id for shard in listed]
-            if new.leader.cluster_id in ids:
+            if new_cluster_id in ids:
                 break
             if len(listed) == SHARDS_MAX:
                 raise refusal(f"all {SHARDS_MAX} numbers for shards are used up")
-            yield from self._propose(master, (*listed, new.entry))
+            yield from self._propose(master, (*listed, new_shard.entry))
         else:
             raise refusal("other commands keep changing the list of shards: run this one again")
-        number = ids.index(new.leader.cluster_id) + 1
+        number = ids.index(new_cluster_id) + 1
         if listed[number - 1].is_removed:
             raise refusal(f"{addresses[0]} was shard {number}, which was removed: {_NEW_CLUSTER}")
-        self.shards[number] = new
+        self.shards[number] = new_shard
         self.problems.pop(number, None)
         yield from self.send_map(number)
         yield from self.sync()
@@ -529,14 +550,15 @@ class Store:
     def _candidate(self, addresses: list[str], master: ShardState) -> Steps[ShardState]:
         """Return the state of the cluster at these addresses. Raises RefusedError unless it may
         join this store, or has already joined it."""
-        nodes = master.nodes.of_other_cluster(addresses)
-        view = yield from self.view(nodes, learns=False)
+        nodes = master.nodes.of_other_cluster(addresses)  # with the same credentials
+        view = yield from self.view(nodes, learns=False)  # keep its map out of the client's map
         if view.number and view.map.store_id != self.map.store_id:
             raise refusal(
                 f"{addresses[0]} is shard {view.number} of another store: " + _NEW_CLUSTER
             )
-        # The cluster may have a shard number that is not in the list. If a shard was lost, that may
-        # have been the master that added the cluster.
+        # The cluster may have a shard number that the list lacks. A master may have added the
+        # cluster, and have been lost before it passed the new list on. Such a cluster is treated as
+        # lost too. (An unsharded store has an empty list.)
         is_unlisted = view.number > len(self.map.shards) > 0
         if view.number in self.map.lost or (is_unlisted and self.map.lost):
             raise refusal(
@@ -559,6 +581,8 @@ class Store:
                 f"{addresses[0]} holds queues, keys or schedules, but a new shard must "
                 f"be empty: {_NEW_CLUSTER}"
             )
+        # A store with a lost shard needs the command TAKE_OVER. `knows_losses` says whether the
+        # cluster supports it.
         if self.map.lost and not new.knows_losses:
             raise refusal(
                 f"{addresses[0]} has an older state version than this store needs: "
