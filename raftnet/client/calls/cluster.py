@@ -19,14 +19,16 @@ LOG_PAGE = 10_000
 
 
 def status(address: str) -> Question[NodeStatus]:
-    """Ask the node at `address` for its status, and remember the addresses that it reports."""
+    """Ask the node at `address` for its status, and remember the addresses that it reports. If
+    `address` is None at run time, the client chooses the node."""
     if address is not None:
         checked_address(address, "address")
 
     def read(caller: CallerState, body: bytes) -> NodeStatus:
         node_status = requests.decode_status(body)
         nodes = caller.client_state.nodes
-        # The address at which the client reaches a node may differ from the node's own address.
+        # The client dials `address`, unless that is unreachable and it knows another way to the
+        # node. Record which node has answered there; a node names itself in `node_status.address`.
         dialled_address = nodes.way_to(address)
         nodes.reached(dialled_address, node_status.address)
         nodes.learn_from(node_status)  # the cluster's members

@@ -104,11 +104,12 @@ def time_left_ms(
 
     `expires_ms` is the key's expiry by the cluster's clock, and `index` is from the read that
     returned it. That clock advances only with new log entries. So this first adds a harmless entry,
-    a GET that is sent as a command, and then reads the newest timestamp from the log. A token that
-    is read-only or limited to a prefix cannot do that. `wait_s` is added to each time limit.
+    a GET that is sent as a command, and then reads a page of the log after `index`. The last
+    timestamp on that page counts as the current time. A token that is read-only or limited to a
+    prefix may not send these requests. `wait_s` is added to each time limit.
     """
     name = key_name(key)
-    grant = routes.home.grant  # the rights of the client's token
+    grant = routes.home.grant  # the token's rights, as the client's first cluster reported them
     # A read's index has the shard's number minus one in its high bits, and a log index below them.
     nodes = routes.nodes_of((index >> INDEX_BITS) + 1)
     log_index = index & INDEX_MASK
@@ -124,7 +125,9 @@ def time_left_ms(
             wait_s=wait_s,
             nodes=nodes,
         )
-    except RefusedError as error:  # after a local read, the rights may not have been known yet
+    except RefusedError as error:
+        # FORBIDDEN: if the key came from a local read, `grant` may not have been known yet.
+        # MOVED: the key is now on another shard.
         if error.code not in (ErrorCode.FORBIDDEN, ErrorCode.MOVED):
             raise
         return None

@@ -20,9 +20,8 @@ from raftnet.errors import LockError, MalformedError, StateRefusedError
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind
 
-# The fraction of the time to live that must be left after each attempt to take a lock. The first is
-# strict, as one renewal is cheap; the others allow for a slow network.
-_SHARES_LEFT = (0.9, 0.5, 0.5, 0.5, 0.5)
+# The fraction of the time to live that must be left after each attempt to take a lock.
+_TTL_FRACTIONS_NEEDED = (0.9, 0.5, 0.5, 0.5, 0.5)
 
 
 class LockClaim:
@@ -60,13 +59,16 @@ class LockClaim:
         if the cluster always answers too slowly for `ttl_s`.
         """
         is_ours = False
-        for fraction_needed in _SHARES_LEFT:  # of the time to live; one for each attempt
+        # An attempt succeeds if this fraction of the time to live is left. The first attempt is
+        # strict, because one renewal is cheap. The later ones allow for a slow network.
+        for fraction_needed in _TTL_FRACTIONS_NEEDED:
             if is_ours:
                 is_ours = yield from self._try_to_renew()
             if not is_ours:
                 is_ours = yield from self._create()
             if not is_ours:
                 return False
+            # `is_sure` also checks the wall clock, in case this machine was suspended.
             if self.is_sure and self.sure_until - clock() > fraction_needed * self._ttl_s:
                 return True
         with contextlib.suppress(StateRefusedError):  # the lock may have expired already
@@ -80,7 +82,7 @@ class LockClaim:
         """Create the lock's key if it is absent. Return whether this owner has the lock
         afterwards."""
         sent_at = clock()
-        sent_at_wall = wall_clock()
+        sent_at_wall = wall_clock()  # `clock` may stand still while the machine is suspended
         try:
             self.number = yield keys.put(self.key, self.owner, self._ttl_s, ABSENT)
         except StateRefusedError as error:
@@ -90,8 +92,8 @@ class LockClaim:
                 return False
             # An earlier request of this owner took the lock, and its answer was lost. The time left
             # is unknown, so the lock must be renewed before it is relied on.
-            self.number = error.version or 0
-            self.sure_until = 0.0
+            self.number = error.version or 0  # the key exists, so it has a version
+            self.sure_until = 0.0  # enough to make `is_sure` false, which needs both deadlines
         else:
             self.sure_until = sent_at + self._ttl_s
             self._sure_until_wall = sent_at_wall + self._ttl_s

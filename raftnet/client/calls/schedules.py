@@ -105,15 +105,18 @@ def run(queue: bytes, name: str, now_s: int) -> Steps[int | None]:
     stored = yield from get(queue, name)
     if stored is None:
         return None
+    # `send_of` returns the arguments of the command SEND, with the time in the place of "{tick}".
     command = jobs.encode_send(schedules.send_of(stored, now_s))
-    # A call that resumes this one has a later `now_s`. So the two are matched by `marked`, the same
-    # command with the time 0.
-    marked = jobs.encode_send(schedules.send_of(stored, 0))
-    return (yield Command(command, read_message_id, marked=marked))
+    # If this call's outcome is unknown, the user can repeat (resume) it. The client checks that the
+    # repeat has the same command, but the repeat has a later `now_s`. So the client compares this
+    # version instead.
+    timeless_command = jobs.encode_send(schedules.send_of(stored, 0))
+    return (yield Command(command, read_message_id, marked=timeless_command))
 
 
 def listing(queue: str | None, local: str | None) -> Steps[list[Schedule]]:
-    """Return all schedules, or those of one queue."""
+    """Return all schedules, or those of one queue. `local` is the address of the node to read from,
+    or None for the leader."""
     rows = yield from read_pages(
         lambda after, limit: schedules.encode_schedules(b"", after, limit),  # b"": no prefix
         schedules.decode_schedules_result,

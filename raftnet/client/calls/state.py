@@ -24,14 +24,16 @@ class ClientState:
     """State shared by all calls of one client.
 
     A client can *resume* an earlier request whose outcome is unknown: it sends the request again in
-    the same session. The list `resumed` holds that request until a call takes it.
+    the same session. A *resume token*, from the earlier call's error, identifies that request. The
+    list `resumed` holds the request until a call takes it.
     """
 
     def __init__(self, nodes: Nodes, resumed: Resumed | None = None) -> None:
         self.nodes = nodes
         self.routes = Routes(nodes)
-        # A session id that begins with SESSION_MARK names a slot or a shard. To resume a request
-        # in such a session, the client must first find that shard, unless it follows no redirects.
+        # `is_needed` makes the client read the map of shards before it sends a request. A session
+        # whose id begins with SESSION_MARK belongs to one shard, which the client must find to
+        # resume a request. A client that follows no redirects does not search.
         self.routes.is_needed = (
             resumed is not None
             and nodes.endpoint.redirect
@@ -40,29 +42,31 @@ class ClientState:
         self.resumed: list[Resumed] = []
         if resumed is not None:
             self.resumed.append(resumed)
-        # The client whose ack, nack and extend its leased messages call. The reference is weak, so
-        # that no cycle keeps the connections open.
+        # Leased messages need the client for methods such as `ack`. The reference is weak, so that
+        # no cycle keeps the connections open.
         self.client: Callable[[], object | None] = lambda: None
-        # The messages that loops with auto_ack=False have yielded, by id and delivery, so that a
-        # receipt can settle them.
+        # The messages that consume() loops with auto_ack=False have yielded, by (id, delivery). If
+        # the program passes only that pair to `ack` or `nack`, the message object is found here.
         self.handed_over = weakref.WeakValueDictionary[tuple[int, int], LeasedMessage]()
-        self._newest_from = 0.0  # older forms are used until this time of `clock`
+        # Some commands have a newer form, which older nodes refuse. After such a refusal, the
+        # client sends the older forms until this time of `clock`.
+        self._avoids_newest_until = 0.0
 
     # --- the forms of commands
 
     @property
     def takes_newest(self) -> bool:
-        """Whether to send the newest form of a command, which older nodes refuse.
+        """Whether the client should try the newest form of a command, which older nodes refuse.
 
         This is false for a while after such a refusal. It is also false while a request is to be
-        resumed. A refusal would use up that request's sequence number, and other clients may still
-        want to resume it.
+        resumed. A refused command would use up the sequence number of that request. Its resume
+        token would then be useless, also to any other process that has the token.
         """
-        return not self.resumed and clock() >= self._newest_from
+        return not self.resumed and clock() >= self._avoids_newest_until
 
     def newest_refused(self) -> None:
         """Use older forms of commands for NEWEST_AGAIN_S, because a node has refused the newest."""
-        self._newest_from = clock() + NEWEST_AGAIN_S
+        self._avoids_newest_until = clock() + NEWEST_AGAIN_S
 
     # --- the earlier request
 
@@ -71,9 +75,9 @@ class ClientState:
     ) -> tuple[Resumed, ClientSession] | None:
         """Return the earlier request and its session, or None if another call took it.
 
-        `marked` is the calling command, without the values that vary between calls. If it differs
-        from that of the earlier request, raise MalformedError and keep that request for another
-        call.
+        `marked` identifies the command that the current call wants to send. It is that command
+        without the values that vary between calls. If the earlier request had a different command,
+        raise MalformedError, and keep the request for another call.
         """
         try:
             resumed = self.resumed.pop()
@@ -86,8 +90,11 @@ class ClientState:
             raise
 
     def keep_resumed(self, resumed: Resumed, error: MalformedError) -> MalformedError:
-        """Keep the earlier request for another call, because its reply does not fit the command
-        that was sent. Returns the error to raise."""
+        """Put the earlier request back into `resumed`, and return the error to raise.
+
+        The current call has tried to resume that request. But the node's stored reply does not fit
+        the current call's command, as `error` says. So another call may still resume it.
+        """
         self.resumed.append(resumed)
         return MalformedError(
             "the resume token belongs to a different request: its stored reply "
@@ -102,9 +109,11 @@ class CallerState:
         self.client_state = client_state
         self.read_index: int | None = None  # the newest read saw the log up to this entry
         self.known_members: list[str] = []  # addresses, as last reported by the leader
-        # Whether the program has settled a message by its receipt instead of its message object.
-        # The object does not show that, so a consume() loop checks this flag.
+        # Whether the program has passed a bare receipt to `ack`, `nack` or the like, instead of a
+        # message object. A consume() loop then takes a stale receipt for the program's own doing,
+        # and does not report a lost lease.
         self.used_receipt = False
-        # The fields of the last request's resume token: session id, sequence number, marked command
-        # and time of sending. None if the last call cannot be resumed.
+        # The newest request, so that it can be sent again if its outcome is unknown: session id,
+        # sequence number, the command without the values that vary between calls, and the time of
+        # sending. None if the last call cannot be repeated in that way.
         self.newest: tuple[bytes, int, bytes, float] | None = None

@@ -92,10 +92,11 @@ def read(
     """Return the Question for a read command. `result` decodes the status and payload.
 
     The read is linearizable, unless `local` is the address of a node that should answer it. If that
-    address is an OwnPart, the node lists only the names on its own shard.
+    address has the type OwnPart, a subclass of str, the node lists only the names on its own shard.
     """
     if local is not None and type(checked_address(local, "local")) is OwnPart:
-        # Ask for a partial READ, and decode its reply without the set of slots at its start.
+        # Build the ordinary Question first; `str` turns the OwnPart into a plain address. Then make
+        # it a partial READ. Its decoder (the field `read`) skips the reply's set of slots.
         plain = read(command, result, str(local))
         return plain._replace(
             body=requests.encode_read(READ_LOCAL | READ_PARTIAL, command),
@@ -109,7 +110,7 @@ def read(
 
     return Question(
         Kind.READ,
-        requests.encode_read(local is not None, command),
+        requests.encode_read(local is not None, command),  # True is the flag READ_LOCAL
         Kind.READ_REPLY,
         read_reply,
         local,

@@ -58,14 +58,13 @@ def largest_groups(leader: str, queue: bytes) -> Steps[list[tuple[bytes, int]]]:
 
 
 def figures_at(leader: str, queue: bytes = b"") -> Steps[Figures]:
-    """Return the figures of one queue or, if `queue` is empty, of all queues of the cluster whose
-    leader has this address."""
+    """Return the figures of one queue, from the cluster whose leader has this address. With the
+    default name b"", return those of all its queues."""
     reply = yield from _ask(leader, Survey(Subject.POOLS, queue))
     consumers = {name.decode(errors="replace") for name in reply.rows(surveys.CONSUMERS)}
     result = Figures([], consumers)
     # Each pool has a key QUEUE/raftnet.pools/ID. The survey has the version and age of each key,
-    # but not its value. The values are read with one listing for each folder, the key without its
-    # ID.
+    # but not its value. To read the values, list each folder QUEUE/raftnet.pools/ once.
     rows = reply.rows(surveys.POOLS)
     folders = dict.fromkeys(key[: key.rindex(b"/") + 1] for key in rows)
     for folder in folders:
@@ -77,7 +76,7 @@ def figures_at(leader: str, queue: bytes = b"") -> Steps[Figures]:
                 continue
             age_ms = 0  # for a key that was written again after the survey
             if row["version"] == version:
-                age_ms = row["age_ms"] or 0
+                age_ms = row["age_ms"] or 0  # the type of a row allows None for any number
             values.append(StoredValue(key, value, age_ms / 1000))
         result.records += decode_records(values)
     if reply.numbers.get("full"):

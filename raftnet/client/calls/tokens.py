@@ -103,8 +103,9 @@ def create(
             Command(
                 tokens.encode_token_put(name, token_role, prefix_bytes, expires_ms, random),
                 lambda _, payload: tokens.decode_token_put_result(payload),
-                # A call that resumes this one is matched with it by `marked`. That call has another
-                # time and random number, so `marked` depends on neither.
+                # If this call's outcome is unknown, the user can repeat (resume) it. The client
+                # recognizes the repeat by comparing `marked`, which is never sent. The repeat has
+                # another time and random number, so `marked` depends on neither.
                 marked=tokens.encode_token_put(name, token_role, prefix_bytes, life_ms, 0),
             )
         )
@@ -181,6 +182,8 @@ def revoke(router: Router, name: str) -> Steps[bool]:
     try:
         existed = yield delete  # this goes to the master
     except NoAnswerError as error:
+        # Report a partial success only if the master was down, and some other shard has answered.
+        # `store.shards` has those that have answered.
         if master not in store.problems or not store.shards:
             raise
         raise NoAnswerError(
@@ -189,10 +192,11 @@ def revoke(router: Router, name: str) -> Steps[bool]:
             error.known,
         ) from error
     if is_own or master in store.problems:
-        store.problems.pop(master, None)  # the master has answered after all
+        # The master has just answered, so forget any earlier failure of it.
+        store.problems.pop(master, None)
         unsynced = store.unsynced()
     else:
-        unsynced = yield from store.look_and_sync(looks=False)
+        unsynced = yield from store.look_and_sync(looks=False)  # only sync; `look` ran above
     _raise_if_unsynced(unsynced, f"the token {name} is revoked on shard {master}")
     return existed
 

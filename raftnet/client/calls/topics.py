@@ -60,18 +60,20 @@ def read_pages(
     `encode(after, limit)` returns the command for one page, and `decode` returns whether more
     follow, and the page's rows. With `only`, return just the rows that have this first name. The
     rows are sorted by their two names, so the listing then starts at that name and stops after it.
+    `local` is the address of the node to read from, or None for the leader.
     """
     wanted = b""
     if only is not None:
         wanted = queue_name(only)
     limit = ROWS_MAX
-    if wanted:
+    if wanted:  # use smaller pages, because the rows after the wanted ones are read in vain
         limit = _FILTERED_ROWS
     rows: list[Any] = []
     after = wanted, b""
     while True:
         question = read(encode(after, limit), lambda _, payload: decode(payload), local)
-        has_more, page = yield question._replace(about=wanted)  # a name limits it to that shard
+        # If `about` is a name, only the shard that owns this name is asked.
+        has_more, page = yield question._replace(about=wanted)
         rows += [row for row in page if not wanted or row[0] == wanted]
         if not has_more:
             return rows
