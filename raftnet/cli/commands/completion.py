@@ -103,7 +103,9 @@ _SCRIPTS = {"bash": (_BASH, _BASH_PYTHON, ""), "zsh": (_ZSH, _ZSH_PYTHON, _ZSH_E
     at_prompt=False,
     needs_cluster=False,
 )
-def tell(client: Client, arguments: argparse.Namespace, output: Output) -> int:
+def print_script_or_completions(
+    client: Client, arguments: argparse.Namespace, output: Output
+) -> int:
     """Print the shell's script. With --complete, which the script passes, print completions.
 
     The scripts are templates with three placeholders. PROGRAM is how raftnet is started. NAMES are
@@ -111,12 +113,13 @@ def tell(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """
     if arguments.complete is not None:
         program_word_count, word_breaks, line = arguments.complete
-        output.lines([*answer(int(program_word_count), word_breaks, line, arguments.build_parser)])
+        completions = answer(int(program_word_count), word_breaks, line, arguments.build_parser)
+        output.lines([*completions])
         return DONE
-    script, python_part, last_lines = _SCRIPTS[arguments.shell]
+    script, completion_after_python3, last_lines = _SCRIPTS[arguments.shell]
     program = names = autoloaded = "raftnet"
     if IS_CHECKOUT:  # raftnet is not installed, so it runs as `python3 mqclient.py`
-        script += python_part
+        script += completion_after_python3
         program = f"python3 {CLIENT_COMMAND}"
         names = f"raftnet {CLIENT_COMMAND}"
         autoloaded = f"{names} python3"

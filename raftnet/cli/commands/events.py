@@ -56,8 +56,8 @@ def send(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Store an event for a job, or say on stderr why the job does not accept it."""
     job = JobKeys(arguments.queue, arguments.id)
     value = _json_given(arguments.value, output)
-    # Read the job's waits before sending, because the event ends the wait for it.
-    warning = _note_if_not_awaited(client, job, arguments.event)
+    # Check first whether the job waits for this event. Once the event is sent, the wait is over.
+    warning = _warning_if_not_awaited(client, job, arguments.event)
     try:
         is_stored = client.queue(job.queue).job(job.id).send(arguments.event, value)
     except NoAnswerError as error:
@@ -65,7 +65,7 @@ def send(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         error.resume = None
         output.last = "send is safe to repeat: a job accepts only the first event of each name"
         raise
-    output.changed(is_stored)
+    output.changed(is_stored)  # with --json, prints {"changed": true or false}
     if not is_stored:
         output.say_command(_refusal(client, job, arguments.event))
         return REFUSED
@@ -90,16 +90,16 @@ def _json_given(text: str, output: Output) -> bytes:
     return data
 
 
-def _note_if_not_awaited(client: Client, job: JobKeys, event: str) -> str:
+def _warning_if_not_awaited(client: Client, job: JobKeys, event: str) -> str:
     """Return a warning if the job does not wait for this event, whose name may be mistyped.
 
-    Return "" if the job waits for the event, or if its waits are unknown.
+    Return "" if the job waits for the event, and also in case of doubt.
     """
     now = time.time()
     waits = perform(client, lambda _: waits_of(job, now))
-    if waits is None:  # the job has no readable steps, so it does not wait
+    if waits is None:  # no steps could be read, and a job that waits has stored steps
         return f"the event {event!r} is stored, but job {job.id} does not wait for an event now"
-    if not waits:  # the job is running, or its steps are too large to read
+    if not waits:  # in doubt: the job is running, or its steps are too large to check
         return ""
     awaited = [wait["name"] for wait in waits if wait["kind"] == "receive"]
     if excerpt(event) in awaited:  # long names in `waits` are shortened in the same way

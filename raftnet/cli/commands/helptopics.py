@@ -1,4 +1,4 @@
-"""The `help` command. It needs no client, so commandline.py and shell.py call `explain`.
+"""The `help` command. It needs no client, so its callers use `explain` directly.
 
 The *prompt* is raftnet's interactive mode. It lacks some commands, which work only in the system's
 shell. PROGRAMS are the servers (cluster, node and web), which have their own parsers.
@@ -61,9 +61,9 @@ def explain(
     """Return the help of the command that the words of `topic` name, such as ["kv", "put"].
 
     Raise ValueError if there is no such command. The caller handles `help all` itself. At the
-    prompt, `in_shell_only` has the commands that the prompt lacks; otherwise it is empty.
+    prompt, `in_shell_only` has the commands that are unavailable there. Otherwise it is empty.
     """
-    if topic[:1] in ([COMPAT], [_COMPAT_ALIAS]):
+    if topic[:1] in ([COMPAT], [_COMPAT_ALIAS]):  # `help compat` lists alternative spellings
         return _COMPAT_TEXT
     if topic and topic[0] in PROGRAMS:
         return _program_help(topic[0])

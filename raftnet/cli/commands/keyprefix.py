@@ -58,7 +58,11 @@ def _patterns(protection: Protection) -> list[tuple[KeyFamily, re.Pattern[bytes]
 
 
 def _parse(key: bytes, protection: Protection) -> _Reserved | None:
-    """Return the parts of the key if it is a reserved key with this protection, or else None."""
+    """Return the parts of a reserved key with this protection, or None for any other key.
+
+    A reserved key is OWNER/FOLDER/NAME. In `mail/jobs/17`, the owner is the queue `mail`, and the
+    name is the job's id.
+    """
     for family, pattern in _patterns(protection):
         match = pattern.fullmatch(key)
         if match:
@@ -98,7 +102,7 @@ class Deletion:
         SLICE keys, which must all be in the same shard.
         """
         try:
-            if self._newest_versions:  # there are results among the keys
+            if self._newest_versions:  # there are results, which workflows may still wait to read
                 self._unread_keys = set(_unread_results(self._client))
         except NoAnswerError as error:
             raise NoAnswerError(
@@ -112,7 +116,8 @@ class Deletion:
             return key <= self._last_counted_key
 
         listed = takewhile(was_counted, self._client.kv_list(self._prefix))
-        while batch := list(islice(self._unprotected(listed), SLICE)):
+        deletable = self._unprotected(listed)
+        while batch := list(islice(deletable, SLICE)):
             by_shard: dict[int, list[tuple[bytes, int]]] = {}
             for key, version in batch:
                 by_shard.setdefault(self._client.shard_of(key), []).append((key, version))
@@ -155,7 +160,7 @@ class Deletion:
     def _delete(self, keys: list[tuple[bytes, int]]) -> None:
         """Delete each key that still has the given version.
 
-        A key may have changed, for example because a redrive has made a result pending again. Then
+        A key may have expired or changed, for example because its failed job is being retried. Then
         the transaction fails, and each half is tried separately until the changed key is alone.
         """
         try:
@@ -169,7 +174,8 @@ class Deletion:
                 raise
             half = len(keys) // 2
             if half:
-                # The second half comes first, because the keys of the first half may be expiring.
+                # The earlier keys may be expiring one after another, and each expiry would fail
+                # another transaction. So start with the later keys.
                 self._delete(keys[half:])
                 self._delete(keys[:half])
             else:  # this one key has changed; it counts as kept unless it no longer exists
@@ -219,7 +225,8 @@ def delete_prefix(
                 "--prefix needs a confirmation: run it in a terminal, or add --yes"
             )
     deletion = Deletion(client, prefix, force)
-    output.count("keys found", lambda: deletion.found)  # shows a progress line on a terminal
+    show_progress = output.count  # shows a number and its label on a terminal
+    show_progress("keys found", lambda: deletion.found)
     deletion.count()
     if deletion.found and not is_confirmed:
         question = _question(deletion.found, prefix, force)
@@ -227,11 +234,12 @@ def delete_prefix(
             output.say("nothing was deleted")
             return REFUSED
 
-    output.count(f"of {deletion.found:,} keys deleted", lambda: deletion.deleted)
+    show_progress(f"of {deletion.found:,} keys deleted", lambda: deletion.deleted)
     try:
         deletion.run()
     except BaseException as error:
-        # Drop the token for --resume: this command cannot be resumed, but it can be repeated.
+        # This command can be repeated, but not resumed. So forget the *resume token*, the id of the
+        # last request, with which an error or Ctrl-C would advise --resume.
         client.forget_token()
         if isinstance(error, NoAnswerError):
             error.resume = None
@@ -241,7 +249,7 @@ def delete_prefix(
                 "to delete the rest"
             )
         raise
-    client.forget_token()
+    client.forget_token()  # after a success, there is nothing to resume either
 
     if output.as_json:
         output.document({"deleted": deletion.deleted, "kept": deletion.kept})
@@ -258,7 +266,10 @@ def delete_prefix(
 
 
 def _question(key_count: int, prefix: bytes, force: bool) -> str:
-    """Return the question that the user must confirm before the keys are deleted."""
+    """Return the question that the user must confirm before the keys are deleted.
+
+    With `force` (--force), even the keys that unfinished jobs need are deleted.
+    """
     preposition = "except"
     if force:
         preposition = "including"

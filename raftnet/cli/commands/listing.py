@@ -116,6 +116,7 @@ states:
 
 @COMMANDS.add(
     "inspect",
+    # The section of `help all`, the position in that section, and the summary.
     (Section.QUEUES, 6, "list or search messages, with their delivery history"),
     "Show the first ready messages of a queue in detail, or the messages selected with --state, "
     "--id, --find or --group. Each message is printed with its id, priority, delivery count, group "
@@ -133,8 +134,9 @@ states:
     ),
     *_OPTIONS,
     argument("--sent", action="store_true", help="also show when each message was enqueued"),
+    # The option --local. Its help ends with the log index that the read reflects, and then `more`.
     local_option(more="; times may be relative to that log entry"),
-    stray_word="queue",
+    stray_word="queue",  # the error for an unexpected argument suggests -q
     epilog=_EPILOG,
     examples=(
         "inspect -q jobs.dead",
@@ -151,7 +153,8 @@ def inspect(client: Client, arguments: argparse.Namespace, output: Output) -> in
     """
     if arguments.state == FINISHED:
         return FinishedJobs(client, arguments, output).print_listing()
-    if is_wanted(arguments):
+    has_selecting_option = is_wanted(arguments)
+    if has_selecting_option:
         return Listing(client, arguments, output).run()
     if arguments.count > _SHOWN_MAX:
         raise MalformedError(
@@ -185,11 +188,12 @@ class Listing:
         self._output = output
         self._json = output.json_list()
         self._printed_count = 0
-        # Whether a matching dead letter, or the stored result of the job, was shown.
-        self._has_shown_ended_job = False
-        self._after: str | None = arguments.after  # the cursor to continue from; None at the end
-        self._counts_by_state: dict[str, int] = {}  # of the messages in the last searched queue
-        self._searched_queues: list[str] = []
+        # These are shown in addition: dead letters for --find, and a job's stored result for --id.
+        self._has_shown_dead_letter_or_result = False
+        # The cursor to continue from. None before the first message and after the last one.
+        self._after: str | None = arguments.after
+        self._searched_queues: list[str] = []  # the queue, its dead-letter queue, or both
+        self._counts_by_state: dict[str, int] = {}  # how many messages the last of those queues has
 
     def run(self) -> int:
         """Print the messages and any advice, and return the exit status."""
@@ -230,8 +234,8 @@ class Listing:
             self._list_dead()
             return
         self._list_queue(arguments.queue, arguments.state)
-        is_missing_id = arguments.id is not None and not self._printed_count
-        if is_missing_id and arguments.state in (None, _ALL):
+        id_was_not_found = arguments.id is not None and not self._printed_count
+        if id_was_not_found and arguments.state in (None, _ALL):
             try:
                 self._list_dead()
             except RefusedError as error:  # the access token may not cover the dead-letter queue
@@ -239,13 +243,13 @@ class Listing:
                     raise
 
     def _list_dead(self) -> None:
-        """Print the selected messages of the dead-letter queue, if the queue has one."""
+        """Print the dead letters that match --id, --find and --group, in whatever state."""
         arguments = self._arguments
         name = deadletterhint.dead_letter_queue(self._client, arguments.queue, arguments.local)
         if name:
-            self._list_queue(name, _ALL, is_dead=True)
+            self._list_queue(name, state=_ALL, is_dead=True)
         else:
-            self._after = None  # there is no next page
+            self._after = None  # the queue has no dead-letter queue, so there is no next page
 
     def _list_queue(self, name: str, state: str | None, is_dead: bool = False) -> None:
         """Print the selected messages of one queue, page by page, up to the limit of -n.
@@ -256,7 +260,7 @@ class Listing:
         queue = self._client.queue(name)
         while True:
             remaining = arguments.count - self._printed_count
-            # Ask for one more message, so that the advised next page is not empty.
+            # Ask for one extra message. It is not printed, and only shows whether more follow.
             now_ms, page = queue.inspect(
                 min(remaining + 1, COUNT_MAX),
                 arguments.local,
@@ -272,7 +276,7 @@ class Listing:
                     self._print(message, _DEAD, name, now_ms)
                 else:
                     self._print(message, message.state, name, now_ms)
-            if len(page) > remaining:  # -n is reached; the next page starts at `self._after`
+            if len(page) > remaining:  # -n is reached, and `_print` has advanced `self._after`
                 break
             self._after = page.after
             self._counts_by_state = page.by_state
@@ -351,17 +355,20 @@ class Listing:
         # They are shown only on the first page of a text listing that covers all states.
         if arguments.state not in (None, _ALL) or arguments.after or self._output.as_json:
             return
-        is_missing_id = arguments.id is not None and not self._printed_count
-        if arguments.find or is_missing_id:
+        id_was_not_found = arguments.id is not None and not self._printed_count
+        if arguments.find or id_was_not_found:
             finished = FinishedJobs(self._client, arguments, self._output)
-            # If nothing has been shown so far, also say so when the history has no match.
-            explains_absence = not (self._printed_count or self._has_shown_ended_job)
-            finished.print_after_messages(self._print_extra, explains_absence)
+            has_shown_anything = self._printed_count or self._has_shown_dead_letter_or_result
+            # With `explains_absence`, a note is printed if no finished job matches either.
+            finished.print_after_messages(
+                self._print_extra, explains_absence=not has_shown_anything
+            )
 
     def _show_dead_matches(self) -> None:
         """Print the first dead letters that match --find. They do not affect the exit status."""
         arguments = self._arguments
         client = self._client
+        # They are an addition to the first page of a text listing only.
         if arguments.after is not None or self._output.as_json:
             return
         with contextlib.suppress(RaftnetError):
@@ -375,10 +382,11 @@ class Listing:
                 group=arguments.group,
             )
             if page:
-                self._has_shown_ended_job = True
+                self._has_shown_dead_letter_or_result = True
+            shows_enqueue_time = arguments.sent
             lines = []
             for message in page:
-                lines += listed_lines(message, _DEAD, now_ms, arguments.sent, readable=True)
+                lines += listed_lines(message, _DEAD, now_ms, shows_enqueue_time, readable=True)
             self._print_extra([str(line).expandtabs() for line in lines])
 
     def _read_traceback(self, message: Listed, queue: str) -> dict[str, str] | None:
@@ -433,7 +441,7 @@ class Listing:
 
         if arguments.id is not None:
             self._say_why_id_is_missing(queues, state)
-        elif output.for_people:
+        elif output.for_people:  # stdout and stderr are terminals; a script gets no explanation
             adjectives = ""
             if arguments.after is not None:
                 adjectives += "further "
@@ -461,7 +469,7 @@ class Listing:
             return
         job = self._read_details(message=None, queue=arguments.queue)
         if job and job.outcome.state in _ENDED:
-            self._has_shown_ended_job = True
+            self._has_shown_dead_letter_or_result = True
             text = f"job {arguments.id} of queue {arguments.queue!r} {_ENDED[job.outcome.state]}"
             result = excerpt(printable(job.outcome.data), 1000)  # at most 1000 characters
             if result:

@@ -16,14 +16,15 @@ COMMANDS = Commands()
 # Exit statuses, as in shells.
 _CANNOT_RUN = 126
 _NOT_FOUND = 127
-_SIGNALLED = 128  # the signal's number is added
+_SIGNAL_STATUS_BASE = 128  # the signal's number is added
 
 
 def _ttl(text: str) -> float:
     """Parse --ttl, which must be a valid time to live and greater than 0."""
     seconds = kinds.ttl(text)
     if not seconds:
-        return kinds.duration(text)  # raises the error for a duration of 0
+        # `kinds.ttl` accepts 0, but a lock does not. `kinds.duration` refuses 0 with an error.
+        return kinds.duration(text)
     return seconds
 
 
@@ -65,7 +66,7 @@ def _ttl(text: str) -> float:
     "  127  the command was not found",
     at_prompt=False,
     shows_progress=False,
-    creates_names=True,
+    creates_names=True,  # the command creates a key, so a name that looks mistyped is refused
     takes_command=True,
     examples=(
         "lock backup -- ./backup.sh --full",
@@ -110,7 +111,8 @@ def lock(client: Client, arguments: argparse.Namespace, output: Output) -> int:
             return _NOT_FOUND
         return _CANNOT_RUN
     if outcome.stopped:
-        if outcome.stopped == holder.LOST:
+        was_revoked = outcome.stopped == holder.LOST  # otherwise the lock was about to expire
+        if was_revoked:  # "the token" is the client's access token
             reason = "its key was deleted or changed, or the token is no longer valid"
         else:
             reason = (
@@ -119,6 +121,7 @@ def lock(client: Client, arguments: argparse.Namespace, output: Output) -> int:
             )
         output.say(f"lost the lock {name} and stopped the command: {reason}")
         return REFUSED
-    if outcome.status < 0:  # a signal killed the command, and this is its negated number
-        return _SIGNALLED - outcome.status
+    if outcome.status < 0:  # a signal killed the command
+        signal_number = -outcome.status
+        return _SIGNAL_STATUS_BASE + signal_number
     return outcome.status

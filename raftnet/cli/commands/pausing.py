@@ -31,6 +31,7 @@ def pause(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """
     queue = client.queue(arguments.queue)
     before = queue.describe()
+    waiting_consumers = before.waiting
     queue.pause()
     if before.subscribers:
         output.say(
@@ -39,7 +40,8 @@ def pause(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         )
     elif before.leased:
         output.say(f"messages in flight are not stopped: {before.leased}")
-    elif not any((before.configured, before.ready, before.delayed, before.waiting)):
+    elif not any((before.configured, before.ready, before.delayed, waiting_consumers)):
+        # The pause is a setting, so it has created the queue. `delete` removes that queue again.
         output.say(
             f"queue {queue.name!r} had no messages, settings or consumers; if the name is "
             "wrong, `delete` removes the pause"

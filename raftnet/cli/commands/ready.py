@@ -34,6 +34,7 @@ _FIRST_PAUSE_S = 0.02
 
 @COMMANDS.add(
     "ready",
+    # The section of `help all`, the position in that section, and the summary.
     (Section.CLUSTER, 11, "check that a node has a leader and has caught up"),
     "Check that a node is a member, has a leader and has caught up. Use it as a readiness probe, "
     "and between the steps of a rolling restart. If the node is not ready or does not respond, the "
@@ -45,15 +46,15 @@ _FIRST_PAUSE_S = 0.02
         type=kinds.node_address,
         help="the node's address, as host:port",
     ),
-    stray_word="port",
+    stray_word="port",  # the error for `HOST PORT` suggests HOST:PORT
     shows_progress=False,
     examples=("ready 127.0.0.1:5001", "ready 127.0.0.1:5001 --secret cluster.secret"),
 )
 def ready(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print whether the node is ready, and if not, why."""
     address = arguments.address
-    # Without --timeout, the client may extend its timeout up to `longest_s`. With the option, the
-    # two are equal. This command replaces the client's default with its own, shorter one.
+    # The client may extend its default `timeout_s` up to `longest_s`. It never extends a timeout
+    # that was given with --timeout. This command has its own, shorter default.
     has_default_timeout = client.longest_s > client.timeout_s
     limit_s = client.timeout_s
     if has_default_timeout:
@@ -78,7 +79,7 @@ def why_not_ready(node: Endpoint, deadline: float) -> str:
     If the node only lags behind its leader, it has until about `deadline` to catch up.
     """
     own = _status(node, deadline)
-    reason = _own_reason(own)
+    reason = _why_not_ready_by_own_status(own)
     if reason:
         return reason
     leader = own
@@ -103,7 +104,7 @@ def why_not_ready(node: Endpoint, deadline: float) -> str:
         time.sleep(pause_s)
         pause_s *= 2
         own = _status(node, deadline)
-        reason = _own_reason(own)
+        reason = _why_not_ready_by_own_status(own)
         if reason:
             return reason
     return ""
@@ -114,9 +115,10 @@ def _status(node: Endpoint, deadline: float) -> NodeStatus:
     return decode_status(ask_node(node, Kind.STATUS, b"", Kind.STATUS_REPLY, deadline))
 
 
-def _own_reason(own: NodeStatus) -> str:
+def _why_not_ready_by_own_status(own: NodeStatus) -> str:
     """Return why the node is not ready according to its own status, or "" if nothing is wrong."""
-    if own.heals:
+    is_recovering_from_damage = own.heals
+    if is_recovering_from_damage:
         return "it has set its damaged files aside, and has not rejoined yet"
     if own.role in ("founding", "joining"):
         if own.note:

@@ -140,7 +140,7 @@ def unschedule(client: Client, arguments: argparse.Namespace, output: Output) ->
         help="list only the schedules of this queue (default: all queues)",
     ),
     local_option(),
-    stray_word="queue",
+    stray_word="queue",  # the error for an unexpected argument suggests -q
     examples=("schedules", "schedules -q jobs --json"),
 )
 def schedules(client: Client, arguments: argparse.Namespace, output: Output) -> int:

@@ -274,7 +274,7 @@ def revoke_token(client: Client, arguments: argparse.Namespace, output: Output) 
     ),
     at_prompt=False,
     shows_progress=False,
-    stray_word="port",
+    stray_word="port",  # the error for `HOST PORT` suggests HOST:PORT
     examples=("pipe 127.0.0.1:5001 < request.bin",),
 )
 def pipe(client: Client, arguments: argparse.Namespace, output: Output) -> int:

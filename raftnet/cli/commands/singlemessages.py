@@ -88,7 +88,7 @@ _MEANINGS = {
 def cancel(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Remove the messages with the given ids or group, and return the exit status.
 
-    With --running, also ask the worker pools to stop the jobs that they are running for them.
+    With --running, a worker pool that is processing one of the messages is asked to stop that job.
     """
     queue = client.queue(arguments.queue)
     if bool(arguments.ids) == bool(arguments.group):
@@ -105,7 +105,7 @@ def cancel(client: Client, arguments: argparse.Namespace, output: Output) -> int
                 f"queue {arguments.queue!r} has no message of the group "
                 f"{arguments.group!r}: `groups` lists the largest groups"
             )
-    status = _change_messages(
+    status = _change_messages(  # even for an empty group, so that --json prints an empty list
         client,
         arguments,
         output,
@@ -162,15 +162,20 @@ def _ids_of_group(queue: Queue, group: str) -> list[int]:
 def promote(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Make delayed messages ready, now or after --delay, and return the exit status."""
     send = functools.partial(client.queue(arguments.queue).promote, delay=arguments.delay)
-    encode = functools.partial(encode_promote, delay=new_delay(arguments.delay))
+    # `encode` builds the same request without sending it, to compare it with the token of --resume.
+    delay_on_wire = new_delay(arguments.delay)
+    encode = functools.partial(encode_promote, delay=delay_on_wire)
     status = _change_messages(client, arguments, output, send, encode)
-    with contextlib.suppress(RaftnetError):  # a hint must not change the exit status
+    # A message may belong to a workflow that sleeps, or awaits an event or other jobs. `promote`
+    # does not end such a wait, so warn the user. An error here must not change the exit status.
+    with contextlib.suppress(RaftnetError):
         for message_id in arguments.ids[:_LOOKUPS_MAX]:
-            _say_if_waiting(client, JobKeys(arguments.queue, message_id), output)
+            job = JobKeys(arguments.queue, message_id)
+            _warn_if_workflow_waits(client, job, output)
     return status
 
 
-def _say_if_waiting(client: Client, job: JobKeys, output: Output) -> None:
+def _warn_if_workflow_waits(client: Client, job: JobKeys, output: Output) -> None:
     """If the job is a workflow that still waits, say that `promote` does not end its wait.
 
     A workflow can wait for a time, for child jobs, or with `receive` for an event.
@@ -211,7 +216,8 @@ def _change_messages(
         name = queue_name(arguments.queue)
         _, _, checksum = arguments.resume
         for index, batch in enumerate(batches):
-            if is_of(checksum, encode(name, batch)):
+            matches_checksum = is_of(checksum, encode(name, batch))
+            if matches_checksum:
                 first_batch = index
                 break
 
@@ -233,11 +239,14 @@ def _change_messages(
         raise
     if output.as_json:
         json_list.end()
-    output.printed_token = client.resume_token  # so that a later Ctrl-C does not resume it
+    # Mark the last request's outcomes as printed, so that a Ctrl-C no longer advises --resume.
+    output.printed_token = client.resume_token
 
     _explain_failures(client, arguments.queue, outcomes, output)
     stops_running_jobs = vars(arguments).get("running")  # only `cancel` has --running
     if stops_running_jobs and "unknown" in outcomes.values():
+        # This follows the line about unknown messages. Such a message has left the queue, but its
+        # job may still be running.
         output.say("if a pool still runs the job of such a message, it stops that job now")
     if outcomes.failed:
         return REFUSED
@@ -260,7 +269,8 @@ def _explain_failures(client: Client, queue: str, outcomes: IdOutcomes, output: 
     unknown_ids = [message_id for message_id, outcome in outcomes.items() if outcome == "unknown"]
     looked_up = unknown_ids[:_LOOKUPS_MAX]
     dead_queue, dead_ids = _find_dead_letters(client, queue, looked_up)
-    if len(dead_ids) < len(looked_up):  # not all of them are dead letters
+    # Skip this line if only dead letters were found. Its count includes the dead letters.
+    if len(dead_ids) < len(looked_up):
         say(
             "unknown",
             len(unknown_ids),
@@ -270,6 +280,7 @@ def _explain_failures(client: Client, queue: str, outcomes: IdOutcomes, output: 
     if not dead_ids:
         return
 
+    # `queue_option` returns "" for a name with a NUL byte, which cannot be typed in a shell.
     option = queue_option(to_bytes(dead_queue)) or "-q QUEUE"
     ids_text = " ".join(map(str, dead_ids))
     summary = f"{len(dead_ids)} of {len(outcomes)} messages "
@@ -293,11 +304,12 @@ def _find_dead_letters(client: Client, queue: str, ids: list[int]) -> tuple[str,
     """
     dead_queue = ""
     dead_ids = []
-    with contextlib.suppress(RaftnetError):  # a hint must not change the exit status
+    with contextlib.suppress(RaftnetError):  # the result is only for advice, so it may be partial
         if ids:
-            dead_queue = dead_letter_queue(client, queue, local=None)
+            dead_queue = dead_letter_queue(client, queue, local=None)  # None: ask the leader
         if dead_queue:
             for message_id in ids:
+                # The body is not needed, so `preview` cuts it to 1 byte.
                 _, page = client.queue(dead_queue).inspect(id=message_id, preview=1)
                 # Queues can share a dead-letter queue. `origin` is the queue that a message left.
                 dead_ids += [message.id for message in page if message.origin == queue_name(queue)]

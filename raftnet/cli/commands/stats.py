@@ -139,12 +139,12 @@ def stats(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     lines += columns([(name, _number(name, value)) for name, value in statistics.numbers.items()])
     output.lines(lines)
     # The table about groups comes last, because scripts find the other tables by their position.
-    if _has_behind(statistics, queues):
+    if _any_waits_for_its_group(statistics, queues):
         output.lines(["", *columns(_queue_rows(statistics, queues, _GROUP_COLUMNS))])
     return DONE
 
 
-def _has_behind(statistics: Statistics, queues: list[QueueStatistics]) -> bool:
+def _any_waits_for_its_group(statistics: Statistics, queues: list[QueueStatistics]) -> bool:
     """Return whether any message is *behind*: waiting for its turn in a group."""
     return bool(statistics.all_queues.get(BEHIND)) or any(queue.behind for queue in queues)
 
@@ -210,7 +210,7 @@ def _readable_tables(
 ) -> list[list[tuple[str, ...]]]:
     """Return the tables that a terminal shows. The first row of each has the titles."""
     first_columns = _CONTENT_COLUMNS
-    if _has_behind(statistics, queues):
+    if _any_waits_for_its_group(statistics, queues):
         first_columns = _CONTENT_COLUMNS | _GROUP_COLUMNS
     tables = [_queue_rows(statistics, queues, first_columns, _readable)]
     if arguments.all or arguments.order in _ACTIVITY_COLUMNS:

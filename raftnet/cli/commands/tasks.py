@@ -73,11 +73,15 @@ _TITLES = _TIMES | {"per_minute": "PER MIN", "task_id": "CELERY ID"}
         ),
         argument("--pools", action="store_true", help="list the worker pools"),
     ),
-    stray_word="queue",
+    stray_word="queue",  # the error for an unexpected argument suggests -q
     examples=("tasks", "tasks --sort p95", "tasks -q jobs --running"),
 )
 def tasks(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Print a table of the tasks, or of the running jobs (--running) or the pools (--pools)."""
+    """Print a table of the tasks, or of the running jobs (--running) or the pools (--pools).
+
+    An *app* is a set of tasks, which `work MODULE:APP` runs in a pool. Only the column PER MIN is
+    about the last minute. A running job's TIME is how long it has been running.
+    """
     queues = []  # an empty list selects all queues
     if arguments.queue:
         queues = [queue_name(arguments.queue)]
@@ -126,7 +130,7 @@ def tasks(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     "states. `inspect --group` lists the messages of a group, and `cancel --group` removes them. "
     "Exits with status 3 if no message has a group.",
     QUEUE,
-    stray_word="queue",
+    stray_word="queue",  # the error for an unexpected argument suggests -q
     examples=("groups -q jobs",),
 )
 def groups(client: Client, arguments: argparse.Namespace, output: Output) -> int:
@@ -148,7 +152,7 @@ def _print_rows(
 ) -> int:
     """Print the rows as JSON, or as a table with these columns. Return the exit status.
 
-    If there are no rows, a terminal shows `empty_text`.
+    If there are no rows, say `empty_text` on stderr, unless a script may be reading.
     """
     if output.as_json:
         output.document(rows)
@@ -160,7 +164,7 @@ def _print_rows(
         output.table(titles, table)
     if rows:
         return DONE
-    if output.for_people:
+    if output.for_people:  # like `readable`, but stderr must be a terminal too
         output.say(empty_text)
     return NOTHING_THERE
 

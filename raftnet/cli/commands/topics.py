@@ -2,7 +2,7 @@
 
 A *topic* is a queue name to which other queues subscribe. Each subscriber gets a copy of every
 message that is enqueued to the topic. `output.changed` reports whether a command has changed
-anything: as JSON, or else with the given text if it has not.
+anything. With --json it prints a boolean. Without, it prints a text only if nothing has changed.
 """
 
 import argparse
@@ -40,6 +40,7 @@ _TOPIC = argument(
 
 @COMMANDS.add(
     "subscribe",
+    # The section of `help all`, the position in that section, and the summary.
     (Section.JOBS, 2, "send a copy of a topic's messages to a queue"),
     "Subscribe a queue to a topic. A topic is a queue name that has subscribers. From now on, each "
     "message that is enqueued to TOPIC goes to all its subscribers, or to none if one of them is "
@@ -59,6 +60,7 @@ def subscribe(client: Client, arguments: argparse.Namespace, output: Output) -> 
 
 @COMMANDS.add(
     "unsubscribe",
+    # The section of `help all`, the position in that section, and the summary.
     (Section.JOBS, 3, "remove a subscription"),
     "Remove a queue's subscription to a topic. The queue keeps the messages that it has received. "
     "Exits with status 3 if there is no such subscription.",
@@ -72,7 +74,7 @@ def unsubscribe(client: Client, arguments: argparse.Namespace, output: Output) -
     changed = client.queue(arguments.queue).unsubscribe(arguments.topic_name)
     output.changed(
         changed,
-        f"queue {arguments.queue!r} does not subscribe to "
+        otherwise=f"queue {arguments.queue!r} does not subscribe to "
         f"{arguments.topic_name!r}; run `subscriptions` to list the subscriptions",
     )
     if not changed:
@@ -82,6 +84,7 @@ def unsubscribe(client: Client, arguments: argparse.Namespace, output: Output) -
 
 @COMMANDS.add(
     "subscriptions",
+    # The section of `help all`, the position in that section, and the summary.
     (Section.JOBS, 4, "list the topics and their subscribers"),
     "List the subscriptions, sorted by topic. Each line has a topic, a tab and a queue.",
     argument(
@@ -99,7 +102,7 @@ def unsubscribe(client: Client, arguments: argparse.Namespace, output: Output) -
         help="list only the subscribers of this topic (default: all topics)",
     ),
     local_option(),
-    stray_word="queue",
+    stray_word="queue",  # the error for an unexpected argument suggests -q
     examples=("subscriptions", "subscriptions --topic orders"),
 )
 def subscriptions(client: Client, arguments: argparse.Namespace, output: Output) -> int:
