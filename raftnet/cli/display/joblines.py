@@ -32,8 +32,11 @@ def job_fields(details: Details) -> Object:
 
 
 def job_lines(message: Listed, now_ms: int, details: Details) -> list[str]:
-    """Return the lines about a job's parent, progress and steps. An ordinary message has none."""
-    now = time.time()
+    """Return the lines about a job's parent, progress and steps. An ordinary message has none.
+
+    `now_ms` is by the cluster's clock, like the times of the message.
+    """
+    unix_now = time.time()  # the times in a workflow's steps are Unix times
     lines = []
     if details.parent:
         lines.append(f"parent: {_job_text(*details.parent)}")
@@ -42,8 +45,9 @@ def job_lines(message: Listed, now_ms: int, details: Details) -> list[str]:
     # A status line is added for a workflow, for a job that is held until a database transaction
     # commits, and for one that no worker could start.
     if details.steps or details.is_held or details.unstarted:
-        lines.append(f"job {message.id} {status_text(message, now_ms, details, now)}")
-    return [*map(one_line, lines), *step_lines(details.steps, details.omitted)]
+        lines.append(f"job {message.id} {status_text(message, now_ms, details, unix_now)}")
+    omitted_step_count = details.omitted
+    return [*map(one_line, lines), *step_lines(details.steps, omitted_step_count)]
 
 
 def record_lines(record: Record, with_sent: bool) -> list[str]:

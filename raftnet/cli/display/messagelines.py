@@ -25,10 +25,16 @@ Duration = Callable[[int], str]  # formats milliseconds
 def inspected_lines(
     message: Inspected, now_ms: int, with_sent: bool, readable: bool
 ) -> list[str | bytes]:
-    """Return a message's lines for a plain `inspect`. A pipe gets the body byte for byte."""
-    cells = [str(message.id), *_attribute_cells(message, now_ms, with_sent, _seconds, readable)]
+    """Return a message's lines for an `inspect` that does not select by state, id or text.
+
+    Unless `readable`, the body is included byte for byte, without escapes.
+    """
+    cells = [
+        str(message.id),
+        *_attribute_cells(message, now_ms, with_sent, _format_seconds, readable),
+    ]
     encoded_cells = [cell.encode() for cell in cells] + _origin_and_body(message, readable)
-    history = [_event_line(event, now_ms, _seconds) for event in message.history]
+    history = [_event_line(event, now_ms, _format_seconds) for event in message.history]
     return [b"\t".join(encoded_cells), *history]
 
 
@@ -42,18 +48,20 @@ def listed_lines(
     Control characters are escaped even in a pipe. Otherwise a line break in a body would start a
     new line, and a script could take its first word for a message id and cancel that message.
     """
-    duration: Duration = _seconds
+    duration: Duration = _format_seconds
     if readable:
         duration = _with_units
         # A terminal shows "waiting" for a message that a consumer has released with a delay.
-        if message.waiting and state == message.state:
+        is_shown_as_dead = state != message.state
+        if message.waiting and not is_shown_as_dead:
             state = "waiting"
     cells = [str(message.id), state]
     cells += _attribute_cells(message, now_ms, with_sent, duration, readable)
 
     time_left = duration(max(message.due_ms - now_ms, 0))  # until its delay or its lease ends
     if message.state == "delayed":
-        # A waiting task is a workflow. When its delay ends, it checks whether its wait is over.
+        # A workflow is a task that can wait, as for an event. When its delay ends, it only checks
+        # whether the wait is over. `task_object` is empty unless the body names a task.
         is_workflow = state == "waiting" and task_object(message.message)
         if is_workflow:
             cells.append(f"next check in {time_left}")
@@ -157,7 +165,7 @@ def _escaped(data: bytes) -> str:
     return one_line(printable(data))
 
 
-def _seconds(ms: int) -> str:
+def _format_seconds(ms: int) -> str:
     return f"{seconds_text(ms)} s"
 
 

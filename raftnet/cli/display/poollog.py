@@ -77,13 +77,16 @@ class _LineHandler(logging.Handler):
     def format(self, record: logging.LogRecord) -> str:
         """Return the record as JSON, or as text with its control characters escaped.
 
-        There are three kinds of record. The pool's report about a job has the attribute `job`. A
-        record that was logged in a worker process has `in_job`. Both attributes are dicts with
-        fields for the JSON form. A record with neither is about the pool itself.
+        A record's extra attributes show its kind. Each is a dict of JSON fields about a job.
+        - `job`: the record is the pool's report about that job.
+        - `in_job`: the record was logged in a worker process, while it ran that job (if any).
+        - neither: the record is about the pool itself.
+
+        The first two kinds also have `plain_text`: the message without job name and traceback.
         """
         job = getattr(record, "job", {})
         is_from_worker = hasattr(record, "in_job")
-        when = datetime.fromtimestamp(record.created)  # naive local time, because a zone is slow
+        when = datetime.fromtimestamp(record.created)  # `astimezone` is slow, so only JSON calls it
         if self._form == "json":
             traceback = getattr(record, "traceback", "")
             fields = {

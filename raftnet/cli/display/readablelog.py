@@ -130,7 +130,7 @@ def _membership_changes(before: Membership | None, after: Membership) -> Iterato
             else:
                 yield "{} votes no more", member.address
 
-    if after.founded and not before.founded:
+    if after.founded and not before.founded:  # a new cluster is formed, and starts to serve clients
         yield ("the cluster is founded",)
     # `target` has the addresses that the members are being changed to. It is empty if no change is
     # in progress.
@@ -138,7 +138,7 @@ def _membership_changes(before: Membership | None, after: Membership) -> Iterato
         if after.target:
             yield "members are to be {}", ", ".join(after.target)
         else:
-            yield ("the members are as they were to be",)
+            yield ("the members are as they were to be",)  # the change is complete
     if after.state_version != before.state_version:
         yield "version {} of the replicated state begins", str(after.state_version)
 
@@ -148,7 +148,8 @@ def _membership_changes(before: Membership | None, after: Membership) -> Iterato
 
 def _done_text(done: Done, readable: bool) -> str:
     """Describe a command, followed by its refusal or its result if that is known."""
-    text = _command_text(done.command, done.asked_at, readable)
+    waiting_since_index = done.asked_at  # the earlier log entry in which it began to wait, or 0
+    text = _command_text(done.command, waiting_since_index, readable)
     if done.refusal:
         return f"{text} -> refused: {done.refusal}"
     if done.result is not None:
@@ -157,6 +158,7 @@ def _done_text(done: Done, readable: bool) -> str:
         if result:
             text += f" -> {result}"
     if done.repeated:
+        # A pipe gets this wording. For a terminal, `_phrase` looks up a plainer one.
         text += _phrase(readable, " (sent again: not done twice)")
     return text
 
@@ -167,9 +169,9 @@ def _command_text(command: bytes, asked_at: int, readable: bool) -> str:
     A command such as a dequeue may wait, and be completed by a later entry. For that later entry,
     `asked_at` is the index of the command's own entry. Otherwise it is 0.
     """
-    removal = _removal_text(command)
-    if removal:
-        return removal
+    special_text = _unsubscribe_or_unschedule_text(command)
+    if special_text:  # these commands never wait
+        return special_text
     wait_note = ""
     if asked_at:
         wait_note = f", waiting since entry {asked_at}"
@@ -195,7 +197,7 @@ def _command_text(command: bytes, asked_at: int, readable: bool) -> str:
     return text + wait_note
 
 
-def _removal_text(command: bytes) -> str:
+def _unsubscribe_or_unschedule_text(command: bytes) -> str:
     """Describe a command that removes a subscription or a schedule; return "" for any other.
 
     The protocol has no operations for these. A removal is a SUBSCRIBE whose flag `subscribed` is
@@ -226,13 +228,14 @@ def _result_text(command: bytes, status: int, payload: bytes, readable: bool) ->
         if operation == Operation.DEQUEUE:
             messages = commands.decode_messages(payload)
             return describe_list((describe_bytes(body) for _, body in messages), len(messages))
-        if operation in _ENQUEUES:
+        if operation in _ENQUEUES:  # the variants of ENQUEUE with options, such as deduplication
             return _duplicates_text(payload, readable)
         if operation in LISTS:  # a transaction, which is a list of commands
             return _transaction_result_text(command, payload, readable)
     except MalformedError as error:
         return f"malformed: {error}"
-    return describe_result(status, payload, operation, readable).removeprefix("OK").strip()
+    status_and_details = describe_result(status, payload, operation, readable)  # "OK DETAILS"
+    return status_and_details.removeprefix("OK").strip()
 
 
 def _duplicates_text(payload: bytes, readable: bool) -> str:

@@ -91,8 +91,12 @@ class Replay:
         self, index: int, entry_requests: list[_Request], repeats: list[bool], applied: Applied
     ) -> list[Done]:
         """Return the commands of entry `index` with their results, followed by the waiting
-        commands of earlier entries that this entry has completed."""
+        commands of earlier entries that this entry has completed.
+
+        A command that still waits is returned as a `Done` without a result.
+        """
         outcomes = []
+        # Each request has one item in `repeats` and one reply, in the same order.
         for request, is_repeat, reply in zip(
             entry_requests, repeats, applied.replies, strict=False
         ):
@@ -107,11 +111,13 @@ class Replay:
                 outcomes.append(Done(command, result, refusal, is_repeat))
 
         for session, first, reply in applied.completions:
-            # `asked_at` is the index of the entry in which the command began to wait.
+            # `asked_at` is the index of the entry in which the command began to wait. A completion
+            # whose command was not recorded gets the defaults, and is skipped.
             asked_at, command = self._waiting.pop((session, first), (0, b""))
-            if asked_at == index:  # it is already in `outcomes`, so only add its result
+            if asked_at == index:  # the loop above has added the command without a result
                 _, results = _decode_results([command], reply)
-                outcomes[outcomes.index(Done(command))] = Done(command, results[0])
+                without_result = Done(command)
+                outcomes[outcomes.index(without_result)] = Done(command, results[0])
             elif command:
                 _, results = _decode_results([command], reply)
                 outcomes.append(Done(command, results[0], asked_at=asked_at))

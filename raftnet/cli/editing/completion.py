@@ -67,12 +67,14 @@ class Names:
         self._client.close()
 
     def queues(self, prefix: str) -> list[str]:
-        """Return up to NAMES_MAX queue names with this prefix."""
+        """Return the queue names with this prefix. The statistics list at most NAMES_MAX."""
 
         def ask() -> list[str]:
             try:
                 # The leader's statistics can list just the queues with a prefix, sorted by name.
-                statistics = self._client.statistics(None, NAMES_MAX, "name", os.fsencode(prefix))
+                statistics = self._client.statistics(
+                    queues=NAMES_MAX, order="name", prefix=os.fsencode(prefix)
+                )
                 return [queue.name for queue in statistics.queues]
             except RefusedError:  # the node is too old, or the access token is restricted
                 return [name for name, _ in self._client.queues() if name.startswith(prefix)]
@@ -129,7 +131,7 @@ class Place(NamedTuple):
     parser: argparse.ArgumentParser  # of the command or subcommand (kv get)
     given: list[str]  # the positional arguments so far
     option: argparse.Action | None  # the option that takes the next word
-    only_texts: bool  # whether -- was typed, after which no word is an option
+    options_have_ended: bool  # whether -- was typed, after which no word is an option
     servers: str  # the value of -s, or ""
     secrets: list[str]  # the values of --secret
     queue: str  # the value or the default of -q, or ""
@@ -139,13 +141,13 @@ def find_place(parser: argparse.ArgumentParser, words: Iterable[str]) -> Place |
     """Return the state of parsing after these words, or None if they name an unknown command."""
     given: list[str] = []  # the positional arguments of the current command
     option: argparse.Action | None = None  # the option that takes the next word as its value
-    only_texts = False  # true after --, where no word is an option
+    options_have_ended = False  # true after --, where no word is an option
     option_values: list[tuple[str, str]] = []  # each option's `dest`, and its value
     for word in words:
         if option is not None:  # the word is the value of the previous word's option
             option_values.append((option.dest, word))
             option = None
-        elif only_texts or word == "-" or not word.startswith("-"):
+        elif options_have_ended or word == "-" or not word.startswith("-"):
             commands = subcommands(parser)
             if commands is None:
                 given.append(word)
@@ -155,7 +157,7 @@ def find_place(parser: argparse.ArgumentParser, words: Iterable[str]) -> Place |
             else:
                 return None
         elif word == "--":
-            only_texts = True
+            options_have_ended = True
         else:  # an option, perhaps in the form --name=value
             name, equals, value = word.partition("=")
             option = _option_with_value(parser, name)
@@ -167,8 +169,9 @@ def find_place(parser: argparse.ArgumentParser, words: Iterable[str]) -> Place |
         parser,
         given,
         option,
-        only_texts,
+        options_have_ended,
         servers=last_values.get(_SERVERS, ""),
+        # Each parser has its own --secret, whose `dest` is SECRET followed by the parser's name.
         secrets=[value for dest, value in option_values if dest.startswith(SECRET)],
         queue=last_values.get("queue") or parser.get_default("queue") or "",
     )
@@ -236,7 +239,7 @@ def _candidates(place: Place, word: str, names: Names | None) -> list[tuple[str,
     """
     if place.option is not None:  # the previous word is an option that needs a value
         return _values(place.option, place, word, names)
-    if word.startswith("-") and not place.only_texts:  # `only_texts` is true after --
+    if word.startswith("-") and not place.options_have_ended:  # `only_texts` is true after --
         option, equals, typed_value = word.partition("=")
         if not equals:
             return [(name, True) for name in options_of(place.parser)]
@@ -247,7 +250,7 @@ def _candidates(place: Place, word: str, names: Names | None) -> list[tuple[str,
         return [(f"{option}={value}", is_complete) for value, is_complete in values]
     if subcommands(place.parser) is not None:
         return [(name, True) for name in listed_commands(place.parser)]
-    if place.only_texts and place.parser.get_default("command").takes_command:
+    if place.options_have_ended and place.parser.get_default("command").takes_command:
         return _files(word)  # the program to run and its arguments, as in `lock NAME -- ./backup`
     argument = _next_positional(place)
     if argument is None:

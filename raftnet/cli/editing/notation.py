@@ -55,9 +55,9 @@ def split_line(line: str) -> list[list[str]]:
     first_word, _, remainder = line.partition(" ")
     if first_word == "execute" and _CALL.match(remainder):
         line = remainder.strip()
-    # _CALL matches only `name(`. A line that ends with ) may also have a space before the (.
-    is_call = line.partition("(")[0].strip().isidentifier() and line.endswith(")")
-    if is_call or _CALL.match(line):
+    # A line consists of calls if it has the form `name (...)`, or if it starts with `name(`.
+    is_name_and_parentheses = line.partition("(")[0].strip().isidentifier() and line.endswith(")")
+    if is_name_and_parentheses or _CALL.match(line):
         return _split_calls(line)
     return [_split_words(line)]
 
@@ -136,6 +136,7 @@ def without_execute(words: list[str], commands: Container[str]) -> list[str]:
     execute_index = _command_index(words)
     if execute_index >= len(words) or words[execute_index] != "execute":
         return words
+    # Skip the general options that take no value, as in `execute --json enqueue 1`.
     name_index = execute_index + 1
     while name_index < len(words) and words[name_index] in ("--json", "--no-redirect"):
         name_index += 1

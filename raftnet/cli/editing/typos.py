@@ -21,10 +21,10 @@ from raftnet.input.quoting import shortened, shown
 from raftnet.input.words import meant_words, names_of
 
 # The opening quotes that the shell does not remove, each with the quotes that can close it.
-_QUOTES = dict(QUOTES)
+_NON_SHELL_QUOTES = dict(QUOTES)
 if os.name == "nt":  # cmd.exe has only double quotes
-    _QUOTES["'"] = "'"
-_PLAIN_QUOTES = 'the shell recognises only plain quotes, "like these"'
+    _NON_SHELL_QUOTES["'"] = "'"
+_QUOTES_ADVICE = 'the shell recognises only plain quotes, "like these"'
 # The parsed arguments that are names, each with the noun that a warning uses for it.
 _NAME_NOUNS = {
     "queue": "queue",
@@ -69,10 +69,12 @@ def meant(words: list[str], parser: Callable[[], argparse.ArgumentParser]) -> li
     try:
         # This corrects wrong dashes, and extra spaces as in `--wait 10 s`.
         corrected = meant_words(words, lambda: names_of(parser()), takes_text(words))
-        if "--resume" in corrected:
-            corrected = _with_whole_token(corrected, corrected.index("--resume") + 1)
+        if "--resume" in corrected:  # a line break may have split the option's long value
+            corrected = _with_resume_token_rejoined(corrected, corrected.index("--resume") + 1)
         if "enqueue" in corrected or "schedule" in corrected:
-            _refuse_lone_unit(corrected + literal)
+            # These commands would take the s of `--delay 10 s` for a message. The check gets the
+            # literal words too, because it looks at what follows the s.
+            _refuse_time_unit_as_message(corrected + literal)
     except MalformedError as error:
         raise ValueError(str(error)) from error
     return corrected + literal
@@ -87,7 +89,7 @@ def takes_text(words: list[str]) -> bool:
     )
 
 
-def _with_whole_token(words: list[str], start: int) -> list[str]:
+def _with_resume_token_rejoined(words: list[str], start: int) -> list[str]:
     """Join the pieces of a --resume token that was copied across a line break.
 
     The token begins at words[start]. If no pieces form a token, return the words unchanged.
@@ -100,8 +102,11 @@ def _with_whole_token(words: list[str], start: int) -> list[str]:
     return words
 
 
-def _refuse_lone_unit(words: list[str]) -> None:
-    """Refuse `enqueue --delay 10 s hello`, in which the s would become a message."""
+def _refuse_time_unit_as_message(words: list[str]) -> None:
+    """Refuse `enqueue --delay 10 s hello`, in which the s would become a message.
+
+    If only an option or nothing follows the s, it may be the intended message, and is accepted.
+    """
     for option, value, unit, following in zip(words, words[1:], words[2:], words[3:], strict=False):
         if option == "--":
             return
@@ -160,26 +165,28 @@ def _check_texts(texts: list[str], say: Callable[[str], None]) -> None:
     A shell does not treat typographic quotes as quotes. So “hello” keeps its quotes, which gets a
     warning. And “hello world” arrives as two texts, which raises MalformedError.
     """
-    unclosed = set()  # closing quotes that no later text ends with, so a second search is useless
-    for first, text in enumerate(texts):
-        closers = _QUOTES.get(text[0])  # if the text starts with a quote, those that can close it
-        if closers is None:
+    searched_in_vain = set()  # saves the inner loop from repeating a search that found nothing
+    for index, text in enumerate(texts):
+        closing_quotes = _NON_SHELL_QUOTES.get(text[0])
+        if closing_quotes is None:  # the text does not start with a quote
             continue
-        if text[-1] in closers and len(text) > 1:
-            say(f"the quotes in {shortened(text)} are kept as part of the text: {_PLAIN_QUOTES}")
+        if text[-1] in closing_quotes and len(text) > 1:
+            say(f"the quotes in {shortened(text)} are kept as part of the text: {_QUOTES_ADVICE}")
             continue
-        if closers in unclosed or any(closer in text[1:] for closer in closers):
+        if closing_quotes in searched_in_vain:
+            continue
+        if any(quote in text[1:] for quote in closing_quotes):  # closed within the text: “a”b
             continue
         # If a later text closes the quote, the shell has split one text at its spaces.
-        for last in range(first + 1, len(texts)):
-            if texts[last][-1] in closers:
-                pieces = texts[first : last + 1]
+        for last in range(index + 1, len(texts)):
+            if texts[last][-1] in closing_quotes:
+                pieces = texts[index : last + 1]
                 raise MalformedError(
                     f"{shortened(' '.join(pieces))} was split into "
-                    f"{len(pieces)} arguments: {_PLAIN_QUOTES} (to send the arguments "
+                    f"{len(pieces)} arguments: {_QUOTES_ADVICE} (to send the arguments "
                     "unchanged, put them after --)"
                 )
-        unclosed.add(closers)
+        searched_in_vain.add(closing_quotes)
     if texts[-1].endswith("\r"):
         say(
             "the last argument ends with a carriage return, which is kept; check your script for "
@@ -201,18 +208,18 @@ def hint(message: str, words: list[str]) -> str:
     return f" ({advice})"
 
 
-def _advice(message: str, words: list[str]) -> str:
+def _advice(error: str, words: list[str]) -> str:
     """Return advice for an argparse error, or "" if the mistake is not a known one."""
     command = next((word for word in words if word.isalpha()), "")
     # An error has a reason and then details, as in "unrecognized arguments: a b" or "the following
     # arguments are required: VALUE".
-    reason, _, details = message.partition(": ")
+    reason, _, details = error.partition(": ")
     first_detail = details.split(" ")[0].strip("'")
-    if not details.isprintable():
+    if not details.isprintable():  # some advice would repeat these characters
         return ""
-    replacement = _instead_of_option(command, words)
-    if replacement:
-        return replacement
+    option_advice = _instead_of_option(command, words)
+    if option_advice:
+        return option_advice
     if reason == "argument --prefix" and details.startswith("ignored explicit argument"):
         return "separate --prefix and the prefix with a space, not ="
     if reason == "unrecognized arguments" and first_detail[:1] not in ("", "-"):
@@ -223,24 +230,28 @@ def _advice(message: str, words: list[str]) -> str:
         return "separate the key and the value with a space, not ="
     if command == "subscribe" and first_detail == "-q/--queue":
         return "name the queue that receives the copies; to print messages, use dequeue --follow"
-    if details == "MESSAGE" and command != "schedule":
+    if details == "MESSAGE" and command != "schedule":  # a schedule has only one message
         return "use - to read one message per line from stdin"
-    if command == "watch" and words[-1] in _WATCHED and "key, prefix, queue" in message:
+    if command == "watch" and words[-1] in _WATCHED and "key, prefix, queue" in error:
         # The user has typed `watch NAME queue` instead of `watch queue NAME`.
         return f"swap the arguments: watch {words[-1]} {words[-2]}"
     # In `-s a:1 b:2 status`, the second address is taken for the command, and quoted in the error.
-    if "' is not a command" in message and is_address(message.split("'")[1]):
+    if "' is not a command" in error and is_address(error.split("'")[1]):
         return "separate addresses with commas, without spaces"
     return ""
 
 
 def _stray_word_advice(command: str, stray: str, words: list[str]) -> str:
-    """Return advice for `stray`, an argument that the command does not expect, or ""."""
+    """Return advice for `stray`, an argument that the command does not expect, or "".
+
+    `words` are the whole command line.
+    """
     meaning = ""  # what an extra argument of this command probably is
     if command in catalog.NAMES:
         meaning = catalog.load([command])[command].stray_word
-    if any(word[:1] in _QUOTES for word in words):  # a typographic quote has not joined the words
-        return _PLAIN_QUOTES
+    # The shell splits “hello world” into two words, because it ignores typographic quotes.
+    if any(word[:1] in _NON_SHELL_QUOTES for word in words):
+        return _QUOTES_ADVICE
     if stray.lower() in TIME_UNITS:
         return "write a duration without a space, as in 10s"
     if command == "schedule":

@@ -30,7 +30,7 @@ from raftnet.errors import NoAnswerError, RefusedError
 from raftnet.report.jsonforms import message_object
 
 MOMENT_S = 0.001  # a wait too short to notice
-_SETTLE_S = 2.0  # time to learn the outcome of an interrupted request
+_RESUME_TIMEOUT_S = 2.0  # time to learn the outcome of an interrupted request
 _WAIT_S = 3600.0  # per request; the next request continues the wait
 _PIECE = MachineConfig().dequeue_count_max  # the most messages that one request dequeues
 
@@ -44,14 +44,17 @@ class Unsaid(int):
 def ask_again(client: Client, question: Callable[[Client], T]) -> T | None:
     """Resume the client's last request, which Ctrl-C interrupted, and return its outcome.
 
-    `question` must repeat the interrupted call on the client that it is given. Return None if there
-    is no request to resume, or if its outcome cannot be learned in time.
+    `question` is a function that repeats the interrupted call, such as a dequeue, on a new client.
+    Return None if there is no request to resume, or if its outcome cannot be learned in time.
     """
     if client.resume_token is None:
         return None
-    token = kinds.resumed(client.resume_token)
+    parsed_token = kinds.resumed(client.resume_token)
     try:
-        with Client(client.store_endpoint, _SETTLE_S, resume=token, nobody=stay_silent) as resuming:
+        # `nobody` is the callback for when no node is reachable.
+        with Client(
+            client.store_endpoint, _RESUME_TIMEOUT_S, resume=parsed_token, nobody=stay_silent
+        ) as resuming:
             return question(resuming)
     except (NoAnswerError, RefusedError):
         return None
@@ -70,7 +73,7 @@ class Following:
             self._remaining = arguments.count
         self._dequeued = 0
         # Until a request has been sent, a token that was passed with --resume is still needed.
-        self._has_sent_request = False
+        self._has_sent_earlier_request = False
         self._interrupts = Interrupts()
 
     def run(self) -> int:
@@ -120,9 +123,10 @@ class Following:
         unknown, for example after a second Ctrl-C.
         """
         wait_s = self._arguments.wait or _WAIT_S
+        # The previous request's messages are already printed, so Ctrl-C must not resume it. Forget
+        # its token, but note for `_advise_how_to_continue` that there was such a request.
         if self._client.resume_token is not None:
-            self._has_sent_request = True
-        # The previous request's messages are already printed, so Ctrl-C must not resume it.
+            self._has_sent_earlier_request = True
         self._client.forget_token()
         try:
             try:
@@ -131,7 +135,9 @@ class Following:
                     return []
                 return self._client.queue(self._queue).dequeue_many(count, wait_s)
             except KeyboardInterrupt:
-                self._interrupts.count += 1  # in case our handler did not count it
+                # If the program has a SIGINT handler of its own, nothing has counted this press.
+                # Otherwise the press counts twice.
+                self._interrupts.count += 1
                 if self._client.resume_token is None:
                     return []  # nothing was sent
                 return ask_again(  # with almost no wait, because the user wants to stop
@@ -143,7 +149,8 @@ class Following:
         except KeyboardInterrupt:  # a second Ctrl-C
             return None
         except NoAnswerError as error:
-            # `resume` is set if the request may have been executed, and `known` if it was not.
+            # `error.resume` has a token if the request may have been executed. `error.known` is
+            # true if the request was certainly not executed.
             self._advise_how_to_continue(is_outcome_unknown=error.resume is not None)
             raise NoAnswerError(
                 f"{self._summary}, then the next request failed: {error}", error.known
@@ -175,8 +182,8 @@ class Following:
         options: dict[str, str | None] = {}
         if self._remaining is not None:
             options["-n"] = str(self._remaining)
-        # If the user has passed --resume, that token is used up once a request has been sent.
-        if self._has_sent_request or self._client.resume_token is not None:
+        has_sent_request = self._has_sent_earlier_request or self._client.resume_token is not None
+        if has_sent_request:  # the first request has used up any --resume that the user typed
             options["--resume"] = None  # None removes the option from the typed command
             if is_outcome_unknown:
                 options["--resume"] = self._client.resume_token

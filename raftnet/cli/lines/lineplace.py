@@ -7,7 +7,7 @@
     5001:CHECK:SESSION:SEQUENCE:COUNT:MINUTE:OPEN_CHECK
                             COUNT lines from there on may have been enqueued: they were sent in
                             SESSION, one command each, numbered from SEQUENCE. OPEN_CHECK is the
-                            checksum that includes them; tokens of earlier versions lack it
+                            checksum that includes them; earlier versions did not print it
 
 The cluster executes each numbered command of a session only once, so those lines can be sent again.
 But it forgets an idle session. MINUTE is when the session was last used, in minutes of Unix time.
@@ -68,11 +68,13 @@ class LinePlace:
 def resumed(text: str) -> LinePlace | tuple[bytes, int, int | None]:
     """Parse the value of `enqueue --resume`: a position, or the token of a single request.
 
-    Both have parts that are separated by colons. A position starts with a line number. A token
-    starts with a session id of 32 hex digits, which may happen to be all decimal.
+    A position starts with a line number. An `enqueue` of arguments is a single request, whose token
+    SESSION:SEQUENCE:CHECKSUM is returned as a tuple. The checksum is None if it is missing.
     """
     first_part = text.partition(":")[0]
-    if not first_part.isdecimal() or len(first_part) > SESSION_BYTES:  # too long for a line number
+    # A SESSION has 32 hex digits, which may all be decimal. A line number may have only 16.
+    line_digits_max = SESSION_BYTES
+    if not first_part.isdecimal() or len(first_part) > line_digits_max:
         return arguments.resumed(text)
     return parse_line_place(text)
 

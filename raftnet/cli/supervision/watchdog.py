@@ -84,7 +84,8 @@ def original_environment() -> dict[str, str]:
             original_entries = file.read().split(b"\0")
     except OSError:
         # Without /proc, the original value is unknown. But before Python 3.15, UTF-8 mode is on
-        # only if it was requested or the locale was C. So that mode shows who has set the variable.
+        # only if it was requested or the locale was C. In the second case, Python has set
+        # LC_CTYPE, unless LC_ALL is set: Python then leaves LC_CTYPE alone.
         was_c_locale = (
             sys.flags.utf8_mode
             and sys.version_info < (3, 15)
@@ -117,7 +118,7 @@ class Watchdog:
         self._expiry = expiry  # the time before which the lock cannot expire
         # Pairs of a kind (SIGNAL, LOST or _EXITED) and a signal's number or 0.
         self._events: queue.SimpleQueue[tuple[str, int]] = queue.SimpleQueue()
-        self._status = 0  # the command's exit status, as in Outcome
+        self._exit_status = 0  # the command's exit status, as in Outcome
 
     def listen(self, lines: Iterable[str]) -> None:
         """Receive the holder's messages. The lock counts as lost when the holder has ended."""
@@ -135,7 +136,7 @@ class Watchdog:
             while True:
                 pid, status = os.wait()
                 if pid == self._pid:
-                    self._status = os.waitstatus_to_exitcode(status)
+                    self._exit_status = os.waitstatus_to_exitcode(status)
                     self._events.put((_EXITED, 0))
 
     def run(self) -> Outcome:
@@ -146,6 +147,7 @@ class Watchdog:
         current command running.
         """
         tree = ProcessTree(self._pid)
+        # The reaper sets `_exit_status`, which is 0 until then, and negative for death by a signal.
         reaper = threading.Thread(target=self._reap, daemon=True)
         reaper.start()
         stop_reason = ""  # LOST or EXPIRY, once the command is being stopped
@@ -153,9 +155,11 @@ class Watchdog:
         term_at = kill_at = math.inf  # when to send SIGTERM and SIGKILL
         while True:
             kind = ""  # of the next event: SIGNAL, LOST or _EXITED, or "" if none comes in time
-            number = 0
-            with contextlib.suppress(queue.Empty):
-                kind, number = self._events.get(timeout=min(CHECK_SHARE * self._ttl_s, CHECK_S_MAX))
+            signal_number = 0
+            with contextlib.suppress(queue.Empty):  # wake up regularly to check the times below
+                kind, signal_number = self._events.get(
+                    timeout=min(CHECK_SHARE * self._ttl_s, CHECK_S_MAX)
+                )
             now = _clock()
 
             if not stop_reason:
@@ -169,26 +173,28 @@ class Watchdog:
                     kill_at = now + (TERM_SHARE - _KILL_SHARE) * self._ttl_s
 
             if kind == SIGNAL:
-                forwarded_signal = number
-                tree.send(number)
+                forwarded_signal = signal_number
+                tree.send(signal_number)
             elif kind == _EXITED and not stop_reason:
-                if self._status >= 0 and not forwarded_signal:  # negative means killed by a signal
+                if self._exit_status >= 0 and not forwarded_signal:  # an ordinary exit
                     break
                 # Descendants may remain, because the background jobs of a shell ignore SIGINT. They
                 # get SIGTERM after a while, unless they have just had it.
                 if forwarded_signal != signal.SIGTERM:
                     term_at = now + _GRACE_S
 
-            if now >= min(kill_at, self._expiry - _KILL_SHARE * self._ttl_s):
+            # `kill_at` counts from when the stop began, so it may be later than the lock allows.
+            kill_deadline = self._expiry - _KILL_SHARE * self._ttl_s
+            if now >= min(kill_at, kill_deadline):
                 tree.send(signal.SIGKILL)
             elif now >= term_at:
                 tree.send(signal.SIGTERM, signal.SIGCONT)  # SIGCONT wakes a stopped process
                 term_at = math.inf
 
-            is_signal_involved = stop_reason or forwarded_signal or self._status < 0
+            is_signal_involved = stop_reason or forwarded_signal or self._exit_status < 0
             if is_signal_involved and not tree.members() and not reaper.is_alive():
                 break
-        return Outcome(self._status, stop_reason)
+        return Outcome(self._exit_status, stop_reason)
 
 
 def _prepare_command() -> None:

@@ -38,7 +38,7 @@ class Interrupts:
 
     def _on_sigint(self, _: int, __: FrameType | None) -> None:
         """Count a Ctrl-C, and raise KeyboardInterrupt if that is allowed or the user insists."""
-        if not self.since:
+        if not self.since:  # note the time of the first Ctrl-C, from which a grace period runs
             self.since = clock()
         self.count += 1
         if self.allowed or self.count >= _FORCING_COUNT:

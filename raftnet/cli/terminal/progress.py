@@ -106,11 +106,11 @@ class WaitingLine:
         interval_s = FIRST_S
         if awaited == self._notice_subject:  # only the elapsed time would change, so wait longer
             interval_s = SAME_S
-        # A notice is due FIRST_S after the last other output (`_quiet_since`), and `interval_s`
-        # after the previous notice (`_updated_at`). `pause_began` is FIRST_S before the later of
-        # these two times.
-        pause_began = max(self._quiet_since, self._updated_at + interval_s - FIRST_S)
-        if now - pause_began >= FIRST_S:
+        # A notice is due when FIRST_S has passed since the last other output (`_quiet_since`), and
+        # `interval_s` since the previous notice (`_updated_at`). Both become one wait of FIRST_S,
+        # which starts later by the difference between the intervals.
+        wait_start = max(self._quiet_since, self._updated_at + interval_s - FIRST_S)
+        if now - wait_start >= FIRST_S:
             self._notice_subject = awaited
             self._updated_at = now
             self._write(
@@ -118,7 +118,7 @@ class WaitingLine:
             )
 
     def _update_count(self, now: float, count: int) -> None:
-        """Show the count with its rate. If the count has stalled, show what is awaited instead."""
+        """Show the count, followed by its rate or, if it has stalled, by what is awaited."""
         previous_count = None
         if self._samples:
             _, previous_count = self._samples[-1]
@@ -127,6 +127,7 @@ class WaitingLine:
         self._samples.append((now, count))
 
         text = f"{CLIENT_NAME}: {count:,} {self._count_label}"
+        # A count has stalled after the same time of silence that would cause a notice.
         has_changed_recently = now - self._updated_at < FIRST_S
         if has_changed_recently:
             oldest_time, oldest_count = self._samples[0]
