@@ -33,15 +33,17 @@ def read_address(text: str) -> str:
 
 def _read_address(text: str) -> str:
     """Do the work of `read_address`, except for hiding tokens in errors."""
-    address = text.translate(_FULL_WIDTH).strip(AROUND + ",;")
+    address = text.translate(_FULL_WIDTH).strip(AROUND + ",;")  # AROUND: quotes and white space
     scheme, separator, after_scheme = address.partition("://")
     # Errors quote this text, which has no password and no query.
     safe_text = _USER.sub(r"\1***@", text, count=1).partition("?")[0]
 
-    # Refuse a URL with a query, or in brackets. `node.py HOST PORT` adds the brackets if HOST has
-    # colons, because it takes such a host for an IPv6 address.
+    # Two kinds of URL get a short error that quotes nothing but the scheme:
+    # - a URL with a query, which may hold a token;
+    # - a URL in brackets. If the user types a URL as the HOST of `node.py HOST PORT`, that program
+    #   takes it for an IPv6 address, and adds the brackets.
     if separator and (scheme.startswith("[") or "?" in after_scheme):
-        parse_address(address)  # always raises for a URL, and quotes only its scheme
+        parse_address(address)  # always raises for a URL
     if separator and scheme.lower() in _TLS_SCHEMES:
         raise MalformedError(
             f"{shown(safe_text)}: nodes do not support {scheme}://, and it would not "

@@ -78,7 +78,7 @@ class _Cleaner:
         self._removed: list[str] = []  # what cleaning removes; reported after the first line
         self._has_crlf: bool | None = None  # None until the first line has ended
         self._held_return = b""  # a block's final carriage return, which a line feed may follow
-        self._first_line_returns = 0  # the number of carriage returns in the first line
+        self._cr_count = 0  # the carriage returns in all blocks up to the one with the first LF
 
     def clean(self, data: bytes, last: bool = False) -> bytes:
         """Return the clean text of the next block.
@@ -154,10 +154,11 @@ class _Cleaner:
         """Return the block with LF in place of CRLF, if the text's first line ends with CRLF.
 
         `_has_crlf` is None until the first line has ended. A CRLF may be split between two blocks,
-        so a block's final CR is held back in `_held_return` until the next call.
+        so a block's final CR is held back in `_held_return` until the next call. After the text's
+        end comes a final call, with `last` set and empty `data`.
         """
         if self._has_crlf is None:
-            self._first_line_returns += data.count(b"\r")
+            self._cr_count += data.count(b"\r")
         data = self._held_return + data
         self._held_return = b""
 
@@ -167,10 +168,10 @@ class _Cleaner:
                 self._has_crlf = data[:line_end].endswith(b"\r")
                 if self._has_crlf and os.linesep != "\r\n":  # on Windows, CRLF is normal
                     self._removed.append("Windows line endings")
-            elif last and self._first_line_returns > len(data):
-                # The whole text has no LF. The last block is empty, so `data` is at most a held CR,
-                # and the text has other CRs than that one. They are probably its line endings.
-                self._say(_NO_LINES)
+            elif last:  # the whole text has no LF
+                final_cr_count = len(data)  # `data` is the held CR, or empty
+                if self._cr_count > final_cr_count:  # CRs within the text are probably line endings
+                    self._say(_NO_LINES)
             if (line_end >= 0 or last) and self._removed:  # one warning names the BOM and CRLF
                 self._say_what_is_converted()
 

@@ -104,6 +104,7 @@ def read_size(text: str) -> int:
     if factor is None:
         raise _size_error(text)
     if number.isdigit():
+        # A number of more than 40 digits is cut. What remains is still far above any real size.
         return int(number[:_DIGITS_MAX]) * factor
     value = _decimal(number)  # first, so that an ambiguous number gets its more helpful error
     if not unit:  # a fraction needs a unit
@@ -114,10 +115,12 @@ def read_size(text: str) -> int:
 def read_whole(text: str) -> int | None:
     """Parse a whole number of 0 or more. Return None if the text is not one.
 
-    Raise MalformedError for an ambiguous number such as `1.000`, or for a text that is too long.
+    Raise MalformedError for an ambiguous number such as `1.000`, or for more than TEXT_MAX (255)
+    characters.
     """
-    word = _normalize(text, forms="1000")  # `forms` is the example that an error shows
+    word = _normalize(text, examples="1000")
     if word.isascii() and word.isdigit():
+        # A number of more than 40 digits is cut. What remains is still far above any real count.
         return int(word[:_DIGITS_MAX])
     if re.fullmatch(_AMBIGUOUS, word):
         raise _ambiguity_error(word)
@@ -131,17 +134,17 @@ def _decimal(number: str) -> float:
     return float(number.replace(",", "."))
 
 
-def _normalize(text: str, forms: str) -> str:
+def _normalize(text: str, examples: str) -> str:
     """Return the text with single spaces, and without unambiguous thousands separators.
 
     So `1,000,000` and `10 000` become plain digits. If the text is too long, raise a MalformedError
-    that shows `forms` as examples.
+    that shows `examples`.
     """
     word = text.strip()
     if len(word) > TEXT_MAX:
         raise MalformedError(
             f"{shown(word)} is too long: use at most {TEXT_MAX} characters, in a "
-            f"form such as {forms}"
+            f"form such as {examples}"
         )
     match = re.match(_THOUSANDS, word)
     if match is not None:

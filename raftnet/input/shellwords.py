@@ -18,10 +18,14 @@ def queue_option(name: bytes) -> str:
 
 
 def shell_word(text: str) -> str:
-    """Quote a word for a shell, using only printable characters."""
+    """Quote a word for a shell, using only printable characters and no backtick.
+
+    In raftnet's messages, backticks mark the start and the end of a command.
+    """
     if text.isprintable() and "`" not in text:
         return shlex.quote(text)
-    # Use the form $'...', in which any byte can be written in octal.
+    # Use the form $'...', in which any byte can be written in octal. That is also done for ' and
+    # \, which are special in this form, and for !, which is special in an interactive shell.
     pieces = []
     for byte in text.encode("utf-8", "surrogateescape"):
         is_printable_ascii = 32 <= byte < 127

@@ -36,7 +36,7 @@ class TickTime(NamedTuple):
 def next_tick(
     rule: int | Cron, zone: tzinfo, after_s: int, after_local_s: int = 0
 ) -> TickTime | None:
-    """Return the rule's first tick after a Unix time, or None if that time is absurdly late.
+    """Return the rule's first tick after the Unix time `after_s`, or None from the year 9900 on.
 
     `after_local_s` is the local time of the previous tick, in seconds. If the zone data has changed
     since then, that local time could come again, and the schedule would run twice for it. So a rule
@@ -45,7 +45,7 @@ def next_tick(
     after_s = max(after_s, 0)
     if max(after_s, after_local_s) >= _END_S:
         return None
-    if isinstance(rule, int):  # an interval, whose ticks are its multiples since 1970
+    if isinstance(rule, int):  # an interval: its ticks are its multiples since 1970, in any zone
         previous_multiple_s = after_s - after_s % rule
         return TickTime(previous_multiple_s + rule, offset_s=0)
     if rule.real_time:
@@ -53,7 +53,8 @@ def next_tick(
     else:
         start_local_s = max(after_s + _offset_s(zone, after_s), after_local_s)
         local_times = _local_times(rule, after=_EPOCH + _SECOND * start_local_s)
-        due_times = (_reached_s(local, zone) for local in local_times)
+        due_times = (_first_unix_s_at(local, zone) for local in local_times)
+        # In the second pass of a repeated hour, a later local time may have been reached already.
         unix_s = next(due_s for due_s in due_times if due_s > after_s)
     return TickTime(unix_s, _offset_s(zone, unix_s))
 
@@ -84,13 +85,16 @@ def count_ticks(rule: int | Cron, zone: tzinfo, after_s: int, until_s: int) -> t
     if rule.real_time:
         count += _count_local(rule, last_old_s + new_offset_s, until_s + new_offset_s)
         return count, False
-    # Ordinary counting continues after the local time `resumed_local_s`:
-    # - If the clock jumps forward, that is the first second after the gap. All matches up to and
-    #   including it make a single tick.
-    # - If the clock jumps back, it is the end of the repeated hour, whose second pass has no ticks.
-    resumed_local_s = last_old_s + max(old_offset_s, new_offset_s + 1)
-    if _count_local(rule, last_old_s + old_offset_s, resumed_local_s):
-        count += 1
+    last_old_local_s = last_old_s + old_offset_s
+    if new_offset_s > old_offset_s:
+        # The clock jumps forward. All matches in the gap, and in the first second after it, make a
+        # single tick. Ordinary counting resumes after that second.
+        resumed_local_s = last_old_s + 1 + new_offset_s
+        if _count_local(rule, last_old_local_s, resumed_local_s):
+            count += 1
+    else:
+        # The clock jumps back. The second pass has no ticks, so counting resumes after its end.
+        resumed_local_s = last_old_local_s
     count += _count_local(rule, resumed_local_s, until_s + new_offset_s)
     return count, False
 
@@ -141,7 +145,7 @@ def _next_match_s(rule: Cron, zone: tzinfo, after_s: int, fold: int) -> int:
     return _END_S  # every matching time is in a gap
 
 
-def _reached_s(local: datetime, zone: tzinfo) -> int:
+def _first_unix_s_at(local: datetime, zone: tzinfo) -> int:
     """Return the Unix time at which the clock first shows that local time, or jumps over it."""
     first_s = _unix_s(local, zone, fold=0)
     second_s = _unix_s(local, zone, fold=1)
@@ -175,7 +179,8 @@ def _local_times(rule: Cron, after: datetime) -> Iterator[datetime]:
 def _days(rule: Cron, start: date) -> Iterator[date]:
     """Yield the days from `start` on that match the rule, in order.
 
-    The search covers 42 years, because the rarest rule is due every 40 years.
+    The rarest match is February 29 on a given weekday, which can take 40 years to recur. The search
+    covers a little more than that.
     """
     iso_weekdays = {weekday or 7 for weekday in rule.weekdays}  # cron's Sunday may be 0
     day_numbers: Sequence[int] = rule.days
@@ -192,6 +197,7 @@ def _days(rule: Cron, start: date) -> Iterator[date]:
                 day = date.fromordinal(first_of_month.toordinal() + number - 1)
                 if day < start or day.month != month:  # the month may have too few days
                     continue
+                # If the rule's weekday is *, `iso_weekdays` has all seven days.
                 if day.isoweekday() in iso_weekdays or (rule.either_day and number in rule.days):
                     yield day
 

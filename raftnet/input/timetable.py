@@ -173,9 +173,10 @@ def _parse_cron(rule: str) -> Cron:
             )
     except MalformedError as error:
         raise MalformedError(f"invalid cron rule {shown(rule)}: {error}") from None
-    # A rule for every hour is due whenever the clock matches, even twice in an hour that repeats.
-    real_time = hour_text.startswith("*")
-    return Cron(minutes, hours, days, months, weekdays, either_day, real_time)
+    # When summer time ends, an hour repeats. A rule whose hour is * or */N follows real time, and
+    # is due in that hour both times. A rule with fixed hours is due only the first time.
+    follows_real_time = hour_text.startswith("*")
+    return Cron(minutes, hours, days, months, weekdays, either_day, follows_real_time)
 
 
 def _field_values(text: str, field: _Field) -> list[int]:

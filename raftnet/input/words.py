@@ -134,9 +134,12 @@ def _continues_value(groups: list[list[str]], word: str, names: Names, takes_tex
     metavar = names.get(option_pieces[0], "")
     if not metavar:  # not an option that takes a value
         return False
-    value = "".join(value_pieces[-3:])  # a list of addresses may be long, and only its end matters
+    # A list of addresses may be long, and only the last address matters. The last three pieces
+    # include it, even if commas were typed as words of their own.
+    value = "".join(value_pieces[-3:])
     if metavar.endswith(ADDRESSES) and _continues_addresses(value, word):
         return True
+    # If the command takes any text, a word such as `s` may be a message and not a unit.
     return not takes_text and _is_unit_of(value, word, metavar)
 
 

@@ -115,9 +115,9 @@ def read_secret(path: str | os.PathLike[str]) -> Secret:
     pem = b"\n".join([*text.splitlines(), b""])  # each line ends with a line feed
     _read_block(path, pem, "EC PRIVATE KEY")  # only checked here; OpenSSL reads it itself
     certificate = _read_block(path, pem, "CERTIFICATE")
-    key = _read_block(path, pem, SECRET_LABEL)
-    if len(key) != SECRET_BYTES:
-        raise damaged(path, f"its {SECRET_LABEL} has {len(key)} bytes, not {SECRET_BYTES}")
+    token_key = _read_block(path, pem, SECRET_LABEL)  # the bytes from which tokens derive
+    if len(token_key) != SECRET_BYTES:
+        raise damaged(path, f"its {SECRET_LABEL} has {len(token_key)} bytes, not {SECRET_BYTES}")
     if pipe_id:
         _piped[pipe_id] = data
 
@@ -127,9 +127,10 @@ def read_secret(path: str | os.PathLike[str]) -> Secret:
     # OpenSSL and child processes read the file again. They need a copy if it is not plain PEM, if
     # it is a pipe, or if its path names a file descriptor of this process, such as /dev/stdin.
     needs_copy = pem != data or pipe_id or path.startswith(DESCRIPTORS)
-    if not needs_copy:
-        pem = b""
-    return Secret(os.path.abspath(path), pin_of(certificate), key, warning, pem)
+    copy = b""
+    if needs_copy:
+        copy = pem
+    return Secret(os.path.abspath(path), pin_of(certificate), token_key, warning, copy)
 
 
 def damaged(path: str, reason: str) -> MalformedError:
