@@ -133,8 +133,9 @@ def settings_of(queue: str, attributes: dict[str, str]) -> dict[str, Any]:
         settings |= {"ttl": int(attributes[RETENTION]), "expired": "drop"}
     if REDRIVE in attributes:
         policy = attributes[REDRIVE]
-        if not is_setting(queue, REDRIVE, policy):
-            policy = ""  # the queue is its own dead-letter queue, which is the same as having none
+        is_own_dead_letter_queue = not is_setting(queue, REDRIVE, policy)
+        if is_own_dead_letter_queue:
+            policy = ""  # that has the same effect as having no dead-letter queue
         settings["dead_letter"], settings["delivery_limit"] = read_redrive(policy)
     return settings
 
@@ -163,7 +164,10 @@ def initial_settings(queue: str, present: Settings, has_other_clients: bool) -> 
 
 
 def fair_settings(present: Settings) -> dict[str, Any]:
-    """Return the setting that makes a standard queue fair: a high limit for each group.
+    """Return the setting that raises `group_limit` from raftnet's default of 1 to 1,000.
+
+    A standard queue needs this. Its groups only take turns (SQS calls that *fair*), and many
+    messages of one group may be in flight at a time.
 
     `present` has the queue's current settings. The result is empty if the cluster has no groups,
     or if somebody has changed the queue's limit from raftnet's default.
@@ -174,9 +178,10 @@ def fair_settings(present: Settings) -> dict[str, Any]:
 
 
 def native_settings(present: Settings) -> dict[str, Any]:
-    """Return raftnet's default value for each setting in `present`, a queue's current settings.
+    """Return the settings that reset a queue to raftnet's own ("native") defaults.
 
-    Other settings are left out, because the cluster is too old to know them.
+    `present` has the queue's current settings, of which only the names matter. A setting that is
+    missing there is left out, because the cluster is too old to know it.
     """
     return {name: value for name, value in _RAFTNET_DEFAULTS.by_name().items() if name in present}
 
@@ -249,8 +254,11 @@ def _policy(check: Callable[[str], object], text: str) -> str:
     return text
 
 
-def _unencrypted(off_value: str, text: str) -> str:
-    """Accept only `off_value`, with which an attribute turns encryption off."""
+def _check_encryption_is_off(off_value: str, text: str) -> str:
+    """Check the value `text` of an attribute about encryption, and return its normal form.
+
+    `off_value` is the value that turns encryption off, such as "false". Any other is refused.
+    """
     if text.lower() != off_value:
         raise ValueError(
             "raftnet does not encrypt data on disk; omit the attribute, and encrypt "
@@ -273,8 +281,8 @@ _READERS: dict[str, Callable[[str], str]] = {
     "ContentBasedDeduplication": _boolean,
     "DeduplicationScope": partial(_word, ("queue", "messageGroup")),
     "FifoThroughputLimit": partial(_word, ("perQueue", "perMessageGroupId")),
-    "SqsManagedSseEnabled": partial(_unencrypted, "false"),
-    "KmsMasterKeyId": partial(_unencrypted, ""),
+    "SqsManagedSseEnabled": partial(_check_encryption_is_off, "false"),
+    "KmsMasterKeyId": partial(_check_encryption_is_off, ""),
     "KmsDataKeyReusePeriodSeconds": partial(_integer, 60, 86_400),
 }
 SETTABLE = frozenset(_READERS)

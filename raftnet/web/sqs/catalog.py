@@ -79,8 +79,6 @@ class Catalog:
 
     async def recent(self, client: AsyncClient, name: str) -> Record:
         """Return a queue's record, at most CACHE_S old. Raises SqsError if there is no queue."""
-        # A write during the lookup replaces `self._cache`. The record that was read may then be
-        # stale, so it goes into this old dict, which nobody uses any more.
         cache = self._cache
         now = clock()
         record, expires = cache.get(name, (None, 0.0))
@@ -93,14 +91,17 @@ class Catalog:
             raise not_found(name)
         if len(cache) >= _CACHED_MAX:
             cache.clear()
+        # If `store` ran during the lookup, this record may be stale. But `store` has then replaced
+        # `self._cache`, so the record goes into a dict that is no longer used.
         cache[name] = record, now + CACHE_S
         return record
 
     @contextmanager
     def deleting(self, name: str) -> Iterator[None]:
-        """Make `recent` report a queue as missing while the block deletes that queue.
+        """Treat a queue as missing while the block deletes it.
 
-        Otherwise a message could be sent after the queue was purged, and keep it in existence.
+        SendMessage first looks up the queue's record in this catalog, and so fails meanwhile.
+        Otherwise a message could arrive after the purge, and keep the queue in existence.
         """
         self._deleting.append(name)
         try:
@@ -113,10 +114,12 @@ class Catalog:
     ) -> bool:
         """Store a queue's record and change its settings, in one transaction.
 
-        If `record` is None, delete the record and the queue's message move tasks. Return False, and
-        change nothing, if the record's key has changed since `entry` was read.
+        If `record` is None, delete the record, and also the history of StartMessageMoveTask. Return
+        False, and change nothing, if the record's key has changed since `entry` was read.
         """
-        if not all(name in entry.settings for name in settings):  # the cluster lacks a setting
+        # `entry.settings` has every setting that the cluster supports. That depends on its
+        # *state version*, the feature level that all nodes have.
+        if not all(name in entry.settings for name in settings):
             raise SqsError(
                 "UnsupportedOperation",
                 "standard queues require state version 3 and "
@@ -143,9 +146,9 @@ class Catalog:
                 settings = {"delivery_limit": entry.settings["delivery_limit"]}
         elif may_write:
             operations.append({"delete": key})
-            tasks_key = moves_key(entry.name)
-            if len(to_bytes(tasks_key)) <= TEXT_BYTES_MAX:
-                operations.append({"delete": tasks_key})
+            move_history_key = moves_key(entry.name)
+            if len(to_bytes(move_history_key)) <= TEXT_BYTES_MAX:
+                operations.append({"delete": move_history_key})
         if settings:
             operations.append({"configure": entry.name, "settings": settings})
         conditions: list[dict] = []
@@ -159,19 +162,22 @@ class Catalog:
                 raise
             return False
         finally:
-            self._cache = {}  # not `clear()`: lookups in flight may still put stale records there
+            # Use a new dict, because lookups in flight may still add stale records to the old one.
+            self._cache = {}
         return True
 
     async def add_group_limit(self, client: AsyncClient, name: str) -> None:
-        """Give a queue the setting `group_limit`, if it still needs it and the cluster has it.
+        """Raise the `group_limit` of a standard queue, if CreateQueue could not.
 
-        CreateQueue cannot set it on a cluster that is too old for message groups. It marks the
-        record with `needs_group_limit` instead.
+        On a cluster that is too old for message groups, CreateQueue only marks the record with
+        `needs_group_limit`. This method does nothing until that cluster has been upgraded.
         """
         entry = await read_entry(client, name)
-        if entry.record and entry.record.needs_group_limit and "group_limit" in entry.settings:
+        cluster_has_groups = "group_limit" in entry.settings  # which lists all supported settings
+        if entry.record and entry.record.needs_group_limit and cluster_has_groups:
             record = replace(entry.record, needs_group_limit=False)
-            await self.store(client, entry, record, attributes.fair_settings(entry.settings))
+            raised_group_limit = attributes.fair_settings(entry.settings)
+            await self.store(client, entry, record, raised_group_limit)
 
 
 async def lookup(client: AsyncClient, name: str) -> Record | None:

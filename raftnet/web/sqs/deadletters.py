@@ -172,13 +172,14 @@ async def _queue_in(call: Call, field: str, arn: str = "") -> str:
     name = name_in_arn(arn)
     if not name:
         raise invalid(f"{field} must be the QueueArn of a queue, not {shown(arn)}")
+    # `call.allowed` returns the name, or raises if the token may not use the queue.
     if not is_name(name) or await lookup(call.client, call.allowed(name)) is None:
         raise SqsError(
             "ResourceNotFoundException",
             f"the queue {shown(name)} in {field} does not "
             "exist: use the QueueArn of an existing queue",
         )
-    return as_text(to_bytes(name))
+    return as_text(to_bytes(name))  # texts that stand for the same bytes get the same spelling
 
 
 async def _run(call: Call, source: str, target: str, task: Object) -> None:
@@ -220,8 +221,9 @@ async def _step(
         count = await call.client.queue(source).redrive(target, limit)
     except RaftnetError as error:
         return 0, _failed(str(error))
-    # `count` is an int. Its `in_vain` is the number of messages that were examined but not moved.
-    if count.in_vain and not count:
+    # `count` is a subclass of int. `in_vain` counts the messages that the redrive had to leave,
+    # such as those that are not dead letters and so have no queue to return to.
+    if count == 0 and count.in_vain:
         return 0, _failed("CouldNotDetermineMessageSource")
     if 0 < count < left:
         return count, {}
@@ -263,15 +265,15 @@ async def _change_task(
 
 
 async def _update_tasks(
-    call: Call, source: str, change: Callable[[list[Object]], list[Object]]
+    call: Call, dead_letter_queue: str, change: Callable[[list[Object]], list[Object]]
 ) -> list[Object]:
-    """Apply `change` to a queue's list of tasks, and store and return the result.
+    """Apply `change` to a dead-letter queue's list of tasks, and store and return the result.
 
     If another request writes the list in the meantime, start again with the new list.
     """
-    key = moves_key(source)
+    key = moves_key(dead_letter_queue)
     while True:
-        tasks, version = await _read_tasks(call, source)
+        tasks, version = await _read_tasks(call, dead_letter_queue)
         changed = change(tasks)
         if changed == tasks:
             return tasks

@@ -111,7 +111,8 @@ def of_library(error: RaftnetError, has_token: bool) -> SqsError:
 
     `has_token` says whether the request was authenticated with a token.
     """
-    # A PinError means that the client does not accept the node's TLS certificate.
+    # A PinError means that the node's TLS certificate is not the expected one. The right one is
+    # known from the cluster's secret, so this error too can mean that the secret is missing.
     wants_credentials = isinstance(error, PinError) or (
         isinstance(error, RefusedError) and error.code == ErrorCode.UNAUTHENTICATED
     )
@@ -126,7 +127,7 @@ def of_library(error: RaftnetError, has_token: bool) -> SqsError:
         return invalid(str(error))  # a RedrivePolicy names a queue of another shard
     problem = problem_of(error)
     if problem.status == 504:  # it is unknown whether the request was executed
-        # Use the error's text. The problem's recommends an Idempotency-Key, which SQS lacks.
+        # Avoid the text of `problem`. It recommends an Idempotency-Key, which SQS lacks.
         return SqsError("ServiceUnavailable", str(error))
     return of_problem(problem)
 

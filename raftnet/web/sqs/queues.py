@@ -59,7 +59,7 @@ async def create_queue(call: Call) -> Object:
             "QueueName must have 1 to 80 ASCII letters, digits, hyphens and underscores, "
             f"and may end in .fifo, but it is {shown(name)}"
         )
-    name = call.allowed(name)
+    name = call.allowed(name)  # returns the same name, or raises if the key may not use it
     given = call.fields.mapping("Attributes", str)
     has_fifo_attribute = given.get(FIFO, "").lower() == "true"
     if has_fifo_attribute != is_fifo(name):
@@ -80,8 +80,9 @@ async def create_queue(call: Call) -> Object:
         settings = attributes.initial_settings(name, entry.settings, is_shared)
         record = _with_attributes(name, _record_or_new(entry), given)
         record = _with_tags(record, tags)
-        if not is_shared and not _has_version_4(entry):
-            # The cluster has no message groups yet. A later SendMessage sets the limit for them.
+        if not is_shared and not _cluster_has_groups_and_topics(entry):
+            # SQS lets many messages of one group be in flight, so `group_limit` must be raised. A
+            # SendMessage does that once the cluster is upgraded. A shared queue keeps its limit.
             record = replace(record, needs_group_limit=True)
         if is_fifo(name) and not entry.exists and entry.description.dedup_ids:
             # A deleted queue has left these ids. With a random prefix, no new id matches them.
@@ -92,7 +93,7 @@ async def create_queue(call: Call) -> Object:
     return {"QueueUrl": call.url_of(name)}
 
 
-def _has_version_4(entry: Entry) -> bool:
+def _cluster_has_groups_and_topics(entry: Entry) -> bool:
     """Return whether the cluster has state version 4, which adds groups, topics and WAITERS.
 
     The same version adds the setting `group_limit`, so any queue's settings show it.
@@ -103,11 +104,12 @@ def _has_version_4(entry: Entry) -> bool:
 async def _has_other_clients(call: Call, entry: Entry) -> bool:
     """Return whether non-SQS clients use the queue, and so may rely on its current settings.
 
-    They do if the queue exists without a record, or if one of their consumers waits for messages.
+    If the queue exists, they use it unless it has a record. If it does not exist yet, they use it
+    if one of their consumers already waits for its first message.
     """
     if entry.exists:
         return entry.record is None
-    can_list_waiters = _has_version_4(entry)
+    can_list_waiters = _cluster_has_groups_and_topics(entry)  # added in the same version
     if not entry.description.waiting or not can_list_waiters:
         return False
     # A ReceiveMessage may still be waiting at a deleted queue, and does not count. Its consumer
@@ -269,7 +271,7 @@ def _attributes_of(call: Call, entry: Entry) -> dict[str, str]:
     record = entry.record or Record()
     counts = entry.description
     reported = (  # in the order of _REPORTED
-        counts.ready + counts.behind,  # `behind` wait for their turn in a group
+        counts.ready + counts.behind,  # *behind*: waiting for their turn in a message group
         counts.leased,
         counts.delayed,
         record.created,
@@ -280,7 +282,8 @@ def _attributes_of(call: Call, entry: Entry) -> dict[str, str]:
     if is_fifo(entry.name):
         values |= attributes.FIFO_DEFAULTS
     values |= record.attributes
-    values |= attributes.attributes_of(entry.settings, call.arn_of)
+    retention_and_redrive = attributes.attributes_of(entry.settings, call.arn_of)
+    values |= retention_and_redrive
     values |= dict(zip(_REPORTED, map(str, reported), strict=True))
     return values
 
@@ -326,7 +329,7 @@ async def tag_queue(call: Call) -> Object:
     tags = call.fields.mapping("Tags", str)
     if not tags:
         raise missing("Tags")
-    return await _update(call, lambda record: _with_tags(record, tags), given={})
+    return await _update(call, lambda record: _with_tags(record, tags), new_attributes={})
 
 
 async def untag_queue(call: Call) -> Object:
@@ -339,7 +342,7 @@ async def untag_queue(call: Call) -> Object:
         remaining = {key: value for key, value in record.tags.items() if key not in keys}
         return replace(record, tags=remaining)
 
-    return await _update(call, without_tags, given={})
+    return await _update(call, without_tags, new_attributes={})
 
 
 def _with_tags(record: Record, added: dict[str, str]) -> Record:
@@ -365,7 +368,8 @@ async def purge_queue(call: Call) -> Object:
     await call.client.queue(entry.name).purge(leased=True)
     if is_fifo(entry.name) and (entry.description.configured or entry.description.dedup_ids):
         # The cluster forgets the ids that are older than the deduplication window. So set the
-        # window to 0, and then restore it.
+        # window to 0, and then restore it. This leaves the queue *configured*: it has stored
+        # settings, and exists even when empty. So an unconfigured queue without ids is left alone.
         window = entry.settings["dedup_window"]
         await call.client.execute(
             [
@@ -377,7 +381,10 @@ async def purge_queue(call: Call) -> Object:
 
 
 async def delete_queue(call: Call) -> Object:
-    """Remove a queue's subscriptions, messages, settings and key."""
+    """Unsubscribe a queue from all topics, and remove its messages, settings and record.
+
+    A queue that is itself a topic is refused.
+    """
     entry = await _existing_entry(call)
     if entry.description.subscribers:  # other queues get copies of its messages
         raise SqsError(
@@ -391,28 +398,29 @@ async def delete_queue(call: Call) -> Object:
 
 
 async def _remove(call: Call, entry: Entry) -> None:
-    """Remove a queue's subscriptions, then its messages and settings, and then its key.
+    """Remove a queue's subscriptions, then its messages and settings, and then its record.
 
-    The key is last so that a retry still finds the queue, and so that a concurrent CreateQueue
-    cannot leave a key without settings.
+    The record is last so that a retry still finds the queue, and so that a concurrent CreateQueue
+    cannot leave a record without settings.
     """
     queue = call.client.queue(entry.name)
-    if _has_version_4(entry):  # an older cluster has no subscriptions
+    if _cluster_has_groups_and_topics(entry):
         for topic, _ in await call.client.subscriptions(queue=entry.name):
             await queue.unsubscribe(topic)
     while True:
         await queue.purge(leased=True)
-        settings = {}
+        default_settings = {}  # stays empty if the deletion removes the settings
         try:
             await queue.delete()
         except StateRefusedError as error:
             if error.status != Status.IN_USE:
                 raise
             # A waiting consumer prevents the deletion, so reset the queue's settings instead.
-            settings = attributes.native_settings(entry.settings)
-        if await call.catalog.store(call.client, entry, None, settings):  # deletes the key
+            default_settings = attributes.native_settings(entry.settings)
+        # Storing None deletes the record. That fails if the record has changed since it was read.
+        if await call.catalog.store(call.client, entry, None, default_settings):
             return
-        entry = await read_entry(call.client, entry.name)  # the key has changed, so start again
+        entry = await read_entry(call.client, entry.name)
 
 
 # --- reading and changing a queue's record
@@ -432,15 +440,17 @@ def _record_or_new(entry: Entry) -> Record:
     return entry.record or Record(created=now, modified=now)
 
 
-async def _update(call: Call, change: Callable[[Record], Record], given: dict[str, str]) -> Object:
+async def _update(
+    call: Call, change: Callable[[Record], Record], new_attributes: dict[str, str]
+) -> Object:
     """Apply `change` to the record of the queue in QueueUrl, and return an empty answer.
 
-    The settings that the attributes in `given` stand for are stored together with the record. If
-    another request changes the record in the meantime, start again.
+    Some of `new_attributes` may be stored as settings. Those settings change together with the
+    record. If another request changes the record in the meantime, start again.
     """
     while True:
         entry = await _existing_entry(call)
         record = change(_record_or_new(entry))
-        settings = attributes.settings_of(entry.name, given)
+        settings = attributes.settings_of(entry.name, new_attributes)
         if await call.catalog.store(call.client, entry, record, settings):
             return {}

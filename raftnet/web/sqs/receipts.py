@@ -72,8 +72,9 @@ async def _delete(call: Call, entries: dict[str, Fields]) -> _Outcomes:
     # `joined.ack` sends an ACK, which concurrent requests may share.
     stale = await _send_and_find_stale(call.service.joined.ack, receipts)
     if not is_fifo(name):
-        # Acknowledge late receipts with a SETTLE. Those that are still stale are ignored.
-        await _send_and_find_stale(_settle_sender(call, name, lease_ms=None), stale)
+        # A SETTLE without a new lease acknowledges the late receipts. Any that are still stale are
+        # ignored.
+        await _send_and_find_stale(_make_send_settle(call, name, lease_ms=None), stale)
         return outcomes
     for entry_id, (message_id, _) in stale.items():
         if await _message_remains(call, name, message_id):
@@ -96,7 +97,7 @@ async def _send_and_find_stale(send: _Send, receipts: dict[str, _Receipt]) -> di
     }
 
 
-def _settle_sender(call: Call, name: str, lease_ms: int | None) -> _Send:
+def _make_send_settle(call: Call, name: str, lease_ms: int | None) -> _Send:
     """Return a function that sends a SETTLE for receipts of the queue `name`.
 
     A `lease_ms` of None acknowledges the messages, 0 returns them, and more extends their leases.
@@ -142,7 +143,7 @@ async def _change_visibility(call: Call, entries: dict[str, Fields]) -> _Outcome
         except SqsError as error:
             outcomes[entry_id] = error
     for timeout_s, receipts in by_timeout.items():
-        send_settle = _settle_sender(call, name, lease_ms=1000 * timeout_s)
+        send_settle = _make_send_settle(call, name, lease_ms=1000 * timeout_s)
         if timeout_s:
             send_extend = partial(call.client.extend, lease_s=timeout_s)
             stale = await _send_and_find_stale(send_extend, receipts)

@@ -32,35 +32,41 @@ from raftnet.wire.receives import BATCH, LATE
 # How long an answer is kept for retries (repeats.py). This depends on the id that they share.
 INVOCATION_S = 60.0  # the SDK's invocation id
 ATTEMPT_S = 300.0  # a ReceiveRequestAttemptId
-_WAIT_S_MAX = WAIT_S_MAX - 0.5  # a client may give up on a request after 20 s
+_ACTUAL_WAIT_S_MAX = WAIT_S_MAX - 0.5  # a client may give up on a request after 20 s
 _LEASE_S_MIN = 0.001  # stands for a visibility timeout of 0
 _CONSUMER = "sqs"
 _IN_BASE64 = {"raftnet.encoding": Attribute("String", "base64")}
 
 
 async def receive_message(call: Call) -> Object:
-    """Lease up to 10 messages. A retry gets the messages of the earlier attempt."""
+    """Lease up to 10 messages. A retry gets the messages of the earlier attempt.
+
+    Despite its name, `call` is one HTTP request, and so a single attempt.
+    """
     began = clock()
     fields = call.fields
-    name, record = await call.queue()
+    name, queue_attributes = await call.queue()
     count = fields.number("MaxNumberOfMessages", 1, ENTRIES_MAX, default=1)
-    default_visibility_s = record.number("VisibilityTimeout")
+    default_visibility_s = queue_attributes.number("VisibilityTimeout")
     visibility_s = fields.number("VisibilityTimeout", 0, VISIBILITY_S_MAX, default_visibility_s)
     lease_s = max(_LEASE_S_MIN, visibility_s)  # a lease cannot have the length 0
-    default_wait_s = record.number("ReceiveMessageWaitTimeSeconds")
-    wait_s = min(_WAIT_S_MAX, fields.number("WaitTimeSeconds", 0, WAIT_S_MAX, default_wait_s))
+    default_wait_s = queue_attributes.number("ReceiveMessageWaitTimeSeconds")
+    # Answer a little before SQS's longest wait is over, because a client may give up then.
+    wait_s = min(
+        _ACTUAL_WAIT_S_MAX, fields.number("WaitTimeSeconds", 0, WAIT_S_MAX, default_wait_s)
+    )
     system_names = {*fields.texts("AttributeNames"), *fields.texts("MessageSystemAttributeNames")}
     is_requested = _matcher(set(fields.texts("MessageAttributeNames")))
 
-    attempt_id = ""
+    program_id = ""
     if is_fifo(name):
-        attempt_id = fields.identifier("ReceiveRequestAttemptId")
-    # All attempts of a call have the same id: one from the program, or else one from its SDK.
-    shared_id = attempt_id or call.invocation_id
+        program_id = fields.identifier("ReceiveRequestAttemptId")
+    # All attempts share an id: one that the program has chosen, or else one from its SDK.
+    shared_id = program_id or call.invocation_id
     repeat_key = None
     if shared_id:
-        repeat_key = (call.key_id, name, shared_id)
-    # `call` will refer to `end_attempt`, which uses these locals to avoid a reference cycle.
+        repeat_key = (call.key_id, name, shared_id)  # `key_id` is the access key id
+    # `end_attempt` is stored in `call`. If it used `call`, that would be a reference cycle.
     repeats = call.repeats
     acks = call.service.acks
     receive = repeats.begin(repeat_key)
@@ -70,7 +76,8 @@ async def receive_message(call: Call) -> Object:
         """Note whether the answer reached the client, and give back messages that never did."""
         # If a retry has leased other messages by now, this answer says nothing about those.
         arrived = arrived and leased is receive.messages
-        keep_s = ATTEMPT_S if attempt_id else INVOCATION_S  # how long retries get this answer
+        # Retries get this answer for 5 minutes with the program's id, and for 1 with the SDK's.
+        keep_s = ATTEMPT_S if program_id else INVOCATION_S
         unseen = repeats.end(receive, arrived, keep_s)
         if unseen:
             await acks.give_back([received.message for received in unseen])
@@ -87,8 +94,8 @@ async def receive_message(call: Call) -> Object:
             _message_object(call, received, receive.leased_ms, system_names, is_requested)
             for received in leased[:count]
         ]
-        if messages and lease_s == _LEASE_S_MIN:
-            # The visibility timeout is 0, so the lease must end before the client's next call.
+        if messages and lease_s == _LEASE_S_MIN:  # the visibility timeout is 0
+            # Let the tiny lease expire, so that the client's next request sees the messages again.
             await asyncio.sleep(lease_s)
     except BaseException:
         await end_attempt(arrived=False)
@@ -96,7 +103,8 @@ async def receive_message(call: Call) -> Object:
     if not messages:
         await end_attempt(arrived=False)
         return {}
-    call.told = end_attempt  # the server calls it once it knows whether the answer has arrived
+    # `told` is a callback. The server calls it once it knows whether the answer has arrived.
+    call.told = end_attempt
     return {"Messages": messages}
 
 

@@ -1,6 +1,6 @@
 """Repeats: recent answers of ReceiveMessage, so that a retry gets the same messages.
 
-An *attempt* is one HTTP request. The attempts of one *call* share an id, and run one after another.
+An *attempt* is one HTTP request. The attempts of one *call* share an id, and may overlap in time.
 Their messages go back to the queue only when every attempt has ended and no answer has arrived at
 the client. An answer that has arrived is *kept* for a while, in this web process only.
 """
@@ -69,7 +69,7 @@ class Repeats:
         return receive
 
     def end(self, receive: Receive, arrived: bool, keep_s: float) -> list[Received]:
-        """End an attempt, and return the messages that must go back to the queue.
+        """End one attempt of the call `receive`, and return the messages to give back to the queue.
 
         `arrived` says whether this attempt's answer reached the client. Nothing goes back while
         another attempt is in flight. After the last one, the messages go back if no answer has
@@ -80,7 +80,7 @@ class Repeats:
             receive.has_arrived = True
         if receive.attempts:  # others are still in flight
             return []
-        if receive.key is not None:
+        if receive.key is not None:  # without the call's id, no retry can be recognised
             del self._running[receive.key]
             if receive.has_arrived and receive.messages:
                 self._keep(receive.key, receive, keep_s)
@@ -89,11 +89,14 @@ class Repeats:
         return receive.messages
 
     def _keep(self, key: Key, receive: Receive, keep_s: float) -> None:
-        """Keep a call's answer for retries, and drop the oldest answers beyond BYTES_MAX."""
+        """Keep the answer of the call `receive`, and drop the oldest answers beyond BYTES_MAX."""
         # An estimate of the memory: each message's data, plus a fixed overhead.
         size = sum(len(received.message.data) + _MESSAGE_BYTES for received in receive.messages)
         self._kept[key] = _Answer(
-            pickle.dumps(receive.messages), receive.leased_ms, size, clock() + keep_s
+            pickle.dumps(receive.messages),
+            receive.leased_ms,  # the Unix time at which the messages were leased
+            size,
+            clock() + keep_s,
         )
         self._bytes += size
         while self._bytes > BYTES_MAX:

@@ -30,7 +30,7 @@ _AUTHORIZATION = re.compile(
     r"Signature=(?P<signature>[0-9a-f]{64})",
     re.ASCII,
 ).fullmatch
-_TIME = re.compile(r"[0-9]{8}T[0-9]{6}Z").fullmatch
+_has_time_format = re.compile(r"[0-9]{8}T[0-9]{6}Z").fullmatch
 _SPACES = re.compile(r"[ \t]+")
 # Unless these headers are signed, a recorded request could be given another meaning.
 _MUST_SIGN = ("host", "x-amz-target")
@@ -147,7 +147,7 @@ def unknown_key() -> SqsError:
 def _read_time(text: str) -> float:
     """Return the Unix time in the header X-Amz-Date. Raises SqsError."""
     try:
-        if _TIME(text):
+        if _has_time_format(text):
             return datetime.fromisoformat(text).timestamp()
     except ValueError:
         pass
