@@ -43,7 +43,7 @@ class Bodies(NamedTuple):
 
 
 def encode_bodies(tag: int, cluster_id: bytes, wanted: list[Wanted]) -> bytes:
-    """Return the body of a BODIES frame."""
+    """Encode a BODIES request, which asks another node for the bodies of the wanted messages."""
     parts = [_REQUEST.pack(tag, cluster_id)]
     for message in wanted:
         parts.append(fields.encode_name(message.queue))
@@ -67,7 +67,7 @@ def decode_bodies(body: bytes) -> tuple[int, bytes, list[Wanted]]:
 
 
 def encode_bodies_reply(reply: Bodies) -> bytes:
-    """Return the body of a BODIES_REPLY frame."""
+    """Encode a BODIES_REPLY, which carries the requested message bodies."""
     return b"".join(
         (
             _REPLY.pack(reply.tag, reply.applied_index),

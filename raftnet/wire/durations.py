@@ -34,8 +34,8 @@ class Durations:
         The caller must also add the duration to `count` and `total`.
         """
         took_ms = took * self._unit_us / 1_000
-        highest_edge_below = bisect_left(EDGES_MS, took_ms) - 1
-        self._slow[highest_edge_below] += 1
+        bucket = bisect_left(EDGES_MS, took_ms)
+        self._slow[bucket - 1] += 1  # `_slow` omits bucket 0, that of the quick durations
 
     def numbers(self) -> list[int]:
         """Return the values of COLUMNS: the count, the total, and the count up to each edge."""

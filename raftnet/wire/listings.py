@@ -183,6 +183,8 @@ def _encode_position(position: Position) -> bytes:
 
 def _take_position(data: bytes, offset: int) -> tuple[Position, int]:
     """Return the position at `offset`, and the offset after it."""
+    # Within a state, messages are sorted by `number` and then by `place`. `number` is the priority
+    # of a ready message, the due time of a delayed one, and the delivery number of a leased one.
     (state, number, place), offset = fields.take(_POSITION, data, offset)
     is_unknown = state != 0 and state not in _STATE_NAMES  # 0 is the listing's start or end
     # No position has the state WAITING, because such messages are sorted among the RETRYING ones.
@@ -263,8 +265,8 @@ def decode_page(payload: bytes) -> Page:
     for _ in range(count):
         row, offset = fields.take_counted(payload, offset)
         messages.append(_decode_row(row))
-    waiting = 0
-    if offset < len(payload):  # the field is present only if the query asked for it
+    waiting = 0  # how many messages are in the state *waiting*
+    if offset < len(payload):  # only if the query's `states` had a bit that asks for this count
         (waiting,) = fields.take_rest(_U64, payload, offset)
     return Page(now_ms, Counts(*counts), following, messages, waiting)
 

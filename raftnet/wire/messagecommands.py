@@ -1,6 +1,6 @@
 """The commands that cancel and promote single messages (protocol.md, Single messages).
 
-To *promote* a delayed message is to end its delay (PROMOTE), or to replace it (PROMOTE_WITH).
+To *promote* a delayed message is to end its delay (PROMOTE) or set a new one (PROMOTE_WITH).
 
 A command is its length (u32), its operation (1 byte) and its arguments. An encoder returns all
 three. A decoder gets the command without its length, so the arguments start at offset 1. Each
@@ -84,6 +84,7 @@ def _take_ids(command: bytes, offset: int) -> tuple[int, ...]:
 def decode_promote_with(command: bytes) -> tuple[bytes, tuple[int, ...], NewDelay]:
     """Return the queue, the ids and the delay of a PROMOTE_WITH."""
     queue, offset = fields.take_name(command)
+    # With the flag `since_enqueue`, the delay counts from each message's enqueue, not from now.
     (delay_ms, since_enqueue), offset = fields.take(_DELAY, command, offset)
     if since_enqueue > 1:
         raise MalformedError("a flag must be 0 or 1")

@@ -86,18 +86,21 @@ class Totals(NamedTuple):
 
 
 class Load(NamedTuple):
-    """The parcel size, memory and totals that a move of some items needs."""
+    """What it takes to move some queues and keys.
 
-    size: int = 0  # the most bytes that the items add to a parcel
-    objects: int = 0  # bytes of memory, in addition to the data
+    `size` is an upper bound of their bytes in a parcel. `objects` is the memory that they need
+    besides their data, in bytes. `totals` counts their keys, schedules and other limited items.
+    """
+
+    size: int = 0
+    objects: int = 0
     totals: Totals = Totals()
 
     @property
     def data_size(self) -> int:
-        """The size that the option --max-size limits.
+        """The amount of data. The `shards` commands limit it for each move with --max-size.
 
-        `size` includes KEY_PADDING bytes for each key. PACK needs that memory, but those bytes are
-        not in the parcel, so they are subtracted here.
+        `size` overstates it by KEY_PADDING bytes for each key, which PACK needs as working memory.
         """
         return self.size - KEY_PADDING * self.totals.keys
 
@@ -162,22 +165,25 @@ def encode_sizes(slots: int) -> bytes:
 
 def decode_sizes(command: bytes) -> int:
     """Return the set of slots that a SIZES asks about."""
-    slots, offset = fields.take_text(command, 1)
+    mask_bytes, offset = fields.take_text(command, 1)  # a length, and that many bytes
     fields.check_end(command, offset)
-    if len(slots) > SET_BYTES:
+    if len(mask_bytes) > SET_BYTES:  # it has bits for slots that do not exist
         raise MalformedError(f"a slot is a number from 0 to {SLOTS - 1}")
-    return int.from_bytes(slots)
+    return int.from_bytes(mask_bytes)
 
 
 def encode_sizes_result(sizes: Sizes) -> bytes:
-    """Return the result of a SIZES: the room, the remaining capacity, and each SlotLoad."""
+    """Return the result of a SIZES: the shard's room, `left`, and the load of each slot.
+
+    `left` is how many more keys, schedules and other limited items the shard may hold.
+    """
     parts = [_ROOM.pack(*sizes.room), _TOTALS.pack(*sizes.left), _U16.pack(len(sizes.slots))]
-    for slot, group, load, name, old_lease in sizes.slots:
+    for slot, lowest_linked_slot, load, largest_name, blocking_queue in sizes.slots:
         parts += (
-            _SLOT.pack(slot, group, load.size, load.objects),
+            _SLOT.pack(slot, lowest_linked_slot, load.size, load.objects),
             _TOTALS.pack(*load.totals),
-            fields.encode_text(name),
-            fields.encode_text(old_lease),
+            fields.encode_text(largest_name),  # the name of the slot's largest queue or key
+            fields.encode_text(blocking_queue),  # it has a lease from before sharding; or empty
         )
     return b"".join(parts)
 
@@ -193,16 +199,18 @@ def with_room(payload: bytes, room: Room) -> bytes:
 def decode_sizes_result(payload: bytes) -> Sizes:
     """Return the result of a SIZES."""
     room, offset = fields.take(_ROOM, payload, 0)
-    left, offset = fields.take(_TOTALS, payload, offset)  # how many more items the shard may hold
+    # Totals are counts of keys, schedules and other items of which a shard holds a limited number.
+    left, offset = fields.take(_TOTALS, payload, offset)  # how many more the shard may hold
     (count,), offset = fields.take(_U16, payload, offset)
     slots = []
     for _ in range(count):
-        (slot, group, size, objects), offset = fields.take(_SLOT, payload, offset)
+        (slot, lowest_linked_slot, size, memory_bytes), offset = fields.take(_SLOT, payload, offset)
         totals, offset = fields.take(_TOTALS, payload, offset)
-        name, offset = fields.take_text(payload, offset)  # the slot's largest item
-        old_lease, offset = fields.take_text(payload, offset)  # a queue that blocks the move
-        load = Load(size, objects, Totals(*totals))
-        slots.append(SlotLoad(slot, group, load, name, old_lease))
+        largest_name, offset = fields.take_text(payload, offset)  # of the slot's queues and keys
+        # A queue blocks the move if it has a lease from before the cluster was sharded.
+        blocking_queue, offset = fields.take_text(payload, offset)
+        load = Load(size, memory_bytes, Totals(*totals))
+        slots.append(SlotLoad(slot, lowest_linked_slot, load, largest_name, blocking_queue))
     fields.check_end(payload, offset)
     return Sizes(Room(*room), Totals(*left), slots)
 
@@ -242,8 +250,14 @@ def limited(commands: bytes, limit: int) -> bytes:
 def encode_packed(packed: Packed) -> bytes:
     """Return the result of a PACK: the packed slots, their size, and why others were left out."""
     parts = [_encode_set(packed.slots), _PACKED.pack(packed.size, len(packed.obstacles))]
-    for reason, name, other, size in packed.obstacles:
-        parts += (_OBSTACLE.pack(reason, size), fields.encode_text(name), fields.encode_text(other))
+    # `name` is a queue or key in the slot that was left out. `linked_queue` is set only if a link
+    # is the reason, and `estimated_bytes` only if the size is.
+    for reason, name, linked_queue, estimated_bytes in packed.obstacles:
+        parts += (
+            _OBSTACLE.pack(reason, estimated_bytes),
+            fields.encode_text(name),
+            fields.encode_text(linked_queue),
+        )
     return b"".join(parts)
 
 

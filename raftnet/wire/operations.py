@@ -100,8 +100,11 @@ class Rule(NamedTuple):
     fields: tuple[Field, ...] | None = None
 
 
-def _on(*fields: Field) -> Rule:
-    """Return the access rule of an operation on queues or keys, which needs no special role.
+def _data_rule(*fields: Field) -> Rule:
+    """Return the access rule of an operation on queues or keys.
+
+    The lowest role, READ, suffices here even for a write. A write must come in a REQUEST frame, and
+    that frame needs the role WRITE.
 
     `fields` are the kinds of its arguments, in order. They show where the command has names. If the
     sender's access token is limited to a prefix, those names must start with it.
@@ -109,7 +112,7 @@ def _on(*fields: Field) -> Rule:
     return Rule(Role.READ, fields)
 
 
-_NAMED = _on(Field.NAME)
+_NAMED = _data_rule(Field.NAME)
 
 
 class ServedBy(Enum):
@@ -160,28 +163,28 @@ class Operation(IntEnum):
     ENQUEUE = Row(1, 1, "enqueue", Cost(Per.ENQUEUED), Memory.ADDS, _NAMED)
     DEQUEUE = Row(2, 1, "dequeue", Cost(Per.READY, 25, 100), Memory.TAKES, _NAMED,
                   waits=True, takes=True, may_miss=True)
-    EXECUTE = Row(3, 1, "execute", Cost(Per.COMMAND), Memory.NONE, _on(), is_list=True)
+    EXECUTE = Row(3, 1, "execute", Cost(Per.COMMAND), Memory.NONE, _data_rule(), is_list=True)
     PEEK = Row(4, 1, "peek", Cost(Per.READY, 25, 50), Memory.TAKES, _NAMED, reads=True)
     SIZE = Row(5, 1, "size", Cost(Per.BYTE), Memory.NONE, _NAMED, reads=True)
     # With a prefix, QUEUES is allowed only in a READ, whose result the node can filter.
     QUEUES = Row(6, 1, "queues", Cost(Per.LISTED), Memory.READS, Rule(Role.READ), reads=True,
                  served_by=ServedBy.ALL)
-    CLOSE = Row(7, 1, "close", Cost(Per.COMMAND), Memory.NONE, _on(), hidden=True,
+    CLOSE = Row(7, 1, "close", Cost(Per.COMMAND), Memory.NONE, _data_rule(), hidden=True,
                 served_by=ServedBy.ANY)
     ENQUEUE_WITH = Row(8, 2, "enqueue", Cost(Per.ENQUEUED), Memory.ADDS, _NAMED)
     LEASE = Row(9, 2, "lease", Cost(Per.READY, 120, 150), Memory.TAKES, _NAMED,
                 newer_form=25, waits=True, takes=True, leases=True, may_miss=True)
-    ACK = Row(10, 2, "ack", Cost(Per.RECEIPT, 100), Memory.ACKS, _on(Field.RECEIPTS))
+    ACK = Row(10, 2, "ack", Cost(Per.RECEIPT, 100), Memory.ACKS, _data_rule(Field.RECEIPTS))
     NACK = Row(11, 2, "nack", Cost(Per.RECEIPT, 250), Memory.RETURNS,
-               _on(Field.U64, Field.TEXT, Field.RECEIPTS))
+               _data_rule(Field.U64, Field.TEXT, Field.RECEIPTS))
     EXTEND = Row(12, 2, "extend", Cost(Per.RECEIPT, 100), Memory.NONE,
-                 _on(Field.U64, Field.RECEIPTS))
+                 _data_rule(Field.U64, Field.RECEIPTS))
     CONFIGURE = Row(13, 2, "configure", Cost(Per.FREED), Memory.CONFIGURES,
-                    _on(Field.NAME, Field.SETTINGS))
+                    _data_rule(Field.NAME, Field.SETTINGS))
     DELETE_QUEUE = Row(14, 2, "delete", Cost(Per.COMMAND), Memory.NONE, _NAMED, relieves=True)
     PURGE = Row(15, 2, "purge", Cost(Per.HELD, 50, 60), Memory.NONE, _NAMED, relieves=True)
     REDRIVE = Row(16, 2, "redrive", Cost(Per.MOVED), Memory.REDRIVES,
-                  _on(Field.NAME, Field.NAME_OR_EMPTY))
+                  _data_rule(Field.NAME, Field.NAME_OR_EMPTY))
     DESCRIBE = Row(17, 2, "describe", Cost(Per.BYTE), Memory.RECORDS, _NAMED,
                    newer_form=29, reads=True)
     LEASES = Row(18, 2, "leases", Cost(Per.HELD, 50, 50), Memory.READS, _NAMED, reads=True)
@@ -190,15 +193,16 @@ class Operation(IntEnum):
     KV_GET = Row(20, 2, "kv get", Cost(Per.BYTE), Memory.GETS, _NAMED, reads=True, may_miss=True)
     KV_PUT = Row(21, 2, "kv put", Cost(Per.BYTE), Memory.PUTS, _NAMED)
     KV_DELETE = Row(22, 2, "kv delete", Cost(Per.BYTE), Memory.DELETES, _NAMED, may_miss=True)
-    KV_LIST = Row(23, 2, "kv list", Cost(Per.LISTED), Memory.READS, _on(Field.PREFIX), reads=True)
-    TRANSACT = Row(24, 2, "execute", Cost(Per.COMMAND), Memory.NONE, _on(), is_list=True)
+    KV_LIST = Row(23, 2, "kv list", Cost(Per.LISTED), Memory.READS, _data_rule(Field.PREFIX),
+                  reads=True)
+    TRANSACT = Row(24, 2, "execute", Cost(Per.COMMAND), Memory.NONE, _data_rule(), is_list=True)
     LEASE_WITH = Row(25, 3, "lease", Cost(Per.READY, 130, 160), Memory.TAKES, _NAMED,
                      waits=True, takes=True, leases=True, may_miss=True)
     INSPECT_WITH = Row(26, 3, "inspect", Cost(Per.READY, 110, 410), Memory.READS, _NAMED,
                        reads=True)
     PURGE_WITH = Row(27, 3, "purge", Cost(Per.HELD, 100, 110), Memory.NONE, _NAMED, relieves=True)
     REDRIVE_WITH = Row(28, 3, "redrive", Cost(Per.SCANNED), Memory.REDRIVES,
-                       _on(Field.NAME, Field.NAME_OR_EMPTY))
+                       _data_rule(Field.NAME, Field.NAME_OR_EMPTY))
     DESCRIBE_WITH = Row(29, 3, "describe_with", Cost(Per.BYTE), Memory.RECORDS, _NAMED, reads=True)
     TOKEN_PUT = Row(30, 4, "token create", Cost(Per.COMMAND), Memory.RECORDS, Rule(Role.ROOT),
                     served_by=ServedBy.FIRST)
@@ -210,22 +214,22 @@ class Operation(IntEnum):
                served_by=ServedBy.ANY)
     TOKENS = Row(34, 4, "token list", Cost(Per.LISTED), Memory.READS, Rule(Role.ADMIN), reads=True,
                  served_by=ServedBy.ANY)
-    FORBIDDEN = Row(35, 4, "forbidden", Cost(Per.COMMAND), Memory.NONE, _on(),
+    FORBIDDEN = Row(35, 4, "forbidden", Cost(Per.COMMAND), Memory.NONE, _data_rule(),
                     served_by=ServedBy.ANY)
     RELEASE = Row(36, 4, "release", Cost(Per.RECEIPT, 250), Memory.RETURNS,
-                  _on(Field.U64, Field.RECEIPTS))
+                  _data_rule(Field.U64, Field.RECEIPTS))
     REJECT = Row(37, 4, "reject", Cost(Per.RECEIPT, 300), Memory.RETURNS,
-                 _on(Field.TEXT, Field.RECEIPTS))
+                 _data_rule(Field.TEXT, Field.RECEIPTS))
     SEND = Row(38, 4, "enqueue", Cost(Per.ENQUEUED), Memory.ADDS, _NAMED)
     ACK_WITH = Row(39, 4, "ack", Cost(Per.COMMAND), Memory.STORES,
-                   _on(Field.RESULT, Field.RECEIPTS))
+                   _data_rule(Field.RESULT, Field.RECEIPTS))
     SUBSCRIBE = Row(40, 4, "subscribe", Cost(Per.SUBSCRIBED), Memory.LINKS,
-                    _on(Field.NAME, Field.NAME), may_miss=True, relieves=True)
+                    _data_rule(Field.NAME, Field.NAME), may_miss=True, relieves=True)
     SCHEDULE = Row(41, 4, "schedule", Cost(Per.COMMAND), Memory.PLANS, _NAMED, may_miss=True,
                    relieves=True)
     SUBSCRIPTIONS = Row(42, 4, "subscriptions", Cost(Per.FILTERED), Memory.READS,
-                        _on(Field.PREFIX), reads=True)
-    SCHEDULES = Row(43, 4, "schedules", Cost(Per.LISTED), Memory.READS, _on(Field.PREFIX),
+                        _data_rule(Field.PREFIX), reads=True)
+    SCHEDULES = Row(43, 4, "schedules", Cost(Per.LISTED), Memory.READS, _data_rule(Field.PREFIX),
                     reads=True)
     TICK = Row(44, 4, "tick", Cost(Per.TICKED), Memory.TICKS, Rule(Role.ROOT),
                served_by=ServedBy.ANY)
@@ -234,8 +238,8 @@ class Operation(IntEnum):
     LIST_MESSAGES = Row(47, 4, "inspect", Cost(Per.PAGE), Memory.READS, _NAMED, reads=True,
                         timed=True)
     WAITERS = Row(48, 4, "waiters", Cost(Per.WAITER), Memory.READS, _NAMED, reads=True)
-    SHARDS = Row(49, 4, "shards", Cost(Per.COMMAND), Memory.RECORDS, _on(), reads=True, timed=True,
-                 served_by=ServedBy.ANY)
+    SHARDS = Row(49, 4, "shards", Cost(Per.COMMAND), Memory.RECORDS, _data_rule(), reads=True,
+                 timed=True, served_by=ServedBy.ANY)
     MAP = Row(50, 4, "shards sync", Cost(Per.STATE), Memory.RECORDS, Rule(Role.ADMIN),
               served_by=ServedBy.ANY)
     PACK = Row(51, 4, "shards move", Cost(Per.STATE), Memory.PACKS, Rule(Role.ADMIN),

@@ -50,9 +50,9 @@ class Past(NamedTuple):
 def encode_receive(
     queue: bytes, count: int, wait_ms: int, lease_ms: int, consumer: bytes, options: int
 ) -> bytes:
-    """Return a RECEIVE command. `options` has the bits LATE and BATCH.
+    """Return a RECEIVE command. Its result has the same layout as that of a LEASE_WITH.
 
-    Its result has the same layout as that of a LEASE_WITH.
+    `options` has the bits LATE and BATCH. BATCH lets one consumer get several messages of a group.
     """
     return fields.encode_command(
         Operation.RECEIVE,
@@ -77,7 +77,7 @@ def encode_settle(settle: Settle) -> bytes:
     return fields.encode_command(
         Operation.SETTLE,
         fields.encode_name(settle.queue),
-        bytes((settle.lease_ms is None,)),  # the flag `acknowledges`, which None stands for
+        bytes((settle.lease_ms is None,)),  # the flag `acknowledges`: set if there is no new lease
         _U64.pack(settle.lease_ms or 0),
         fields.encode_text(settle.reason),
         queuecommands.encode_receipts(settle.receipts),

@@ -117,7 +117,7 @@ class JobKeys(NamedTuple):
     def steps(self) -> str:
         """The key with a workflow's stored steps.
 
-        If they are too big for one key, they are split into parts, and this key has their number.
+        Steps that are too big for one key are split into parts. This key then has the part count.
         """
         return STEPS.key(self.queue, self.id)
 

@@ -8,11 +8,12 @@ A command is its length (u32), its operation (1 byte) and its arguments. An enco
 three. A decoder gets the command without its length, so the arguments start at offset 1. Each
 `take` function returns a value and the offset after it. Decoders raise MalformedError.
 
-    SCHEDULE   name queue, name, text rule, text zone, text group, u8 priority, u64 ttl_ms,
+    SCHEDULE   name queue, name schedule, text rule, text zone, text group, u8 priority, u64 ttl_ms,
                u32 length, the message
     SCHEDULES  text prefix, a cursor (pages.py), u32 limit
-    SCHEDULE_GET   name queue, name
-    TICK       name queue, name, u64 version, u64 next, u64 following, i32 offset of following
+    SCHEDULE_GET   name queue, name schedule
+    TICK       name queue, name schedule, u64 version, u64 next, u64 following,
+               i32 offset of following
 """
 
 import struct
@@ -135,7 +136,7 @@ def encode_schedule_get(queue: bytes, name: bytes) -> bytes:
     )
 
 
-def decode_schedule_get(command: bytes) -> Cursor:
+def decode_schedule_get(command: bytes) -> tuple[bytes, bytes]:
     """Return the queue and the schedule's name in a SCHEDULE_GET."""
     queue, offset = fields.take_name(command)
     name, offset = fields.take_name(command, offset)
@@ -151,10 +152,16 @@ def encode_row(schedule: Schedule) -> bytes:
 
 
 def take_row(data: bytes, offset: int) -> tuple[Schedule, int]:
-    """Return the schedule at `offset`, with its version and times, and the offset after it."""
+    """Return one schedule of a result, and the offset after it.
+
+    Such a *row* has the schedule's definition, its version, the Unix times of its last and next
+    tick, and the zone's UTC offset at the next tick.
+    """
     schedule, offset = _take_definition(data, offset)
-    (version, last_s, next_s, offset_s), offset = fields.take(_TIMES, data, offset)
-    schedule = schedule._replace(version=version, last_s=last_s, next_s=next_s, offset_s=offset_s)
+    (version, last_s, next_s, utc_offset_s), offset = fields.take(_TIMES, data, offset)
+    schedule = schedule._replace(
+        version=version, last_s=last_s, next_s=next_s, offset_s=utc_offset_s
+    )
     return schedule, offset
 
 

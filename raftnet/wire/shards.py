@@ -90,7 +90,8 @@ class ShardMap(NamedTuple):
     def first(self) -> int:
         """The number of the shard that has the master copy of the shard list and access tokens.
 
-        This is shard 1 or, if that is lost, the lowest shard that is not removed.
+        This is shard 1, unless that is lost. Then it is the lowest shard that is still in use. A
+        shard that has left the store stays in the list as *removed*, and so does a lost one.
         """
         if not self.shards or not self.shards[0].is_lost:
             return 1
@@ -132,8 +133,8 @@ class ShardMap(NamedTuple):
     def merged(self, other: "ShardMap", receiver: int = 0) -> "ShardMap":
         """Return a map with the newer of both lists of shards, and the newer row for each slot.
 
-        If a shard merges `other` into its own map, `receiver` is its number. Only a move may change
-        which slots that shard owns, so rows that would give it a slot or take one away are skipped.
+        `receiver` is the number of the shard whose map this is, or 0 for no shard. A shard's
+        own rows change only by a move. So a row is skipped if the receiver is its old or new owner.
         """
         newer = self
         if other.version > self.version:
@@ -142,6 +143,7 @@ class ShardMap(NamedTuple):
         for slot, (owner, epoch) in enumerate(zip(other.owners, other.epochs, strict=True)):
             if epoch <= self.epochs[slot]:
                 continue
+            # The resulting map must not name an owner that is missing from its list of shards.
             is_owner_listed = owner <= len(newer.shards)
             if is_owner_listed and receiver not in (owner, self.owners[slot]):
                 newer_rows.append((slot, owner, epoch))
@@ -315,19 +317,30 @@ def encode_view(view: View) -> bytes:
 
 def decode_view(payload: bytes) -> View:
     """Return the result of a SHARDS."""
-    (now_ms, number, since_ms, serial), offset = fields.take(_VIEW, payload, 0)
+    (now_ms, own_number, became_shard_ms, highest_token_serial), offset = fields.take(
+        _VIEW, payload, 0
+    )
     is_restored, offset = fields.take_flag(payload, offset)
     is_empty, offset = fields.take_flag(payload, offset)
     shard_map, offset = take_map(payload, offset)
     has_parcel, offset = fields.take_flag(payload, offset)
-    parcel = None
+    parcel_label = None
     if has_parcel:
-        parcel, offset = take_label(payload, offset)
+        parcel_label, offset = take_label(payload, offset)
     fields.check_end(payload, offset)
     shard_count = len(shard_map.shards)
-    if number > shard_count or (parcel and parcel.target > shard_count):
+    if own_number > shard_count or (parcel_label and parcel_label.target > shard_count):
         raise MalformedError("a shard is not in the list of shards")
-    return View(now_ms, number, since_ms, serial, is_restored, is_empty, shard_map, parcel)
+    return View(
+        now_ms,
+        own_number,
+        became_shard_ms,
+        highest_token_serial,
+        is_restored,
+        is_empty,
+        shard_map,
+        parcel_label,
+    )
 
 
 def encode_map_command(number: int, shard_map: ShardMap, resumes: bool = False) -> bytes:
@@ -340,7 +353,10 @@ def encode_map_command(number: int, shard_map: ShardMap, resumes: bool = False) 
 
 
 def decode_map_command(command: bytes) -> tuple[int, ShardMap, bool]:
-    """Return the receiver's shard number, the map and the flag `resumes` of a MAP."""
+    """Return the receiver's shard number, the map and the flag `resumes` of a MAP.
+
+    With that flag, a shard that was restored from a backup starts to serve requests again.
+    """
     (number,), offset = fields.take(_U8, command, 1)
     resumes, offset = fields.take_flag(command, offset)
     shard_map, offset = take_map(command, offset)
@@ -365,8 +381,13 @@ class Takeover(NamedTuple):
 def encode_take_over(takeover: Takeover) -> bytes:
     """Return a TAKE_OVER command, which makes a shard the owner of the slots in `takeover.rows`.
 
-    The reply has the status EMPTY if the shard's map has changed since `takeover.seen`, or if the
-    parcel that the shard should take back (`takeover.entry`) is gone.
+    The other fields of `takeover` are:
+    - `counter`: the shard's message ids, deliveries and key versions continue from at least this.
+    - `entry`: if the shard has packed a parcel for the lost shard, it takes that parcel back. This
+      is the log index that identifies the parcel, or 0.
+    - `seen`: the shard's map, as the sender last read it.
+
+    The reply has the status EMPTY if the shard's map differs from `seen`, or the parcel is gone.
     """
     return fields.encode_command(
         Operation.TAKE_OVER,
@@ -378,13 +399,15 @@ def encode_take_over(takeover: Takeover) -> bytes:
 
 def decode_take_over(command: bytes) -> Takeover:
     """Return the arguments of a TAKE_OVER."""
-    (counter, entry), offset = fields.take(_TAKE_OVER, command, 1)
-    seen, offset = take_map(command, offset)
+    # The receiver's message ids, deliveries and key versions continue from at least `counter`.
+    # `parcel_index` is the log index of a parcel that it had packed for the lost shard, or 0.
+    (counter, parcel_index), offset = fields.take(_TAKE_OVER, command, 1)
+    expected_map, offset = take_map(command, offset)  # the receiver must still have this map
     rows, offset = _take_rows(_ROW, command, offset)
     fields.check_end(command, offset)
     if not _is_ascending(rows):
         raise MalformedError("TAKE_OVER: the slots are invalid, or out of order")
-    return Takeover(counter, entry, seen, tuple(rows))
+    return Takeover(counter, parcel_index, expected_map, tuple(rows))
 
 
 def encode_take_over_result(counter: int) -> bytes:

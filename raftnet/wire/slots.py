@@ -84,9 +84,10 @@ def subject_of_prefix(prefix: bytes) -> Subject:
 
 
 def first_delivery(queue: bytes) -> int:
-    """Return the number that a shard adds to its counter to make a delivery number of this queue.
+    """Return the base of a queue's delivery numbers in a sharded store.
 
-    It puts the slot plus one into the high bits, because 0 there means an unsharded cluster.
+    A shard counts its deliveries, and a delivery number is this base plus that count. The base has
+    the queue's slot plus one in its high bits, because 0 there means an unsharded cluster.
     """
     return (slot_of(queue) + 1) << COUNTER_BITS
 
@@ -131,14 +132,17 @@ def single_slot(data: bytes, start: int) -> int | None:
     """Return the one slot that decides to which shard a client sends a command.
 
     The command must be valid. Its operation is `data[start]`, and the 4 bytes before that are its
-    length. Return None if it has no single slot, as when its receipts are of several slots.
+    length.
+
+    The first name decides, and in a list the first command, without a look at the others. Receipts
+    decide only if all are of one slot. Return None if no slot decides.
     """
     operation = data[start]
     if operation in _NAME_FIRST:  # the first argument is a name
         # This is `slot_of`, inlined because it runs for every request. After the operation come
         # the name's length (1 byte) and the name.
         name = data[start + 2 : start + 2 + data[start + 1]]
-        root_end = name.find(b"/", 1)
+        root_end = name.find(b"/", 1)  # a leading slash is part of the root
         if root_end > 0:
             name = name[:root_end]
         return crc32(name.removesuffix(b".dead")) % SLOTS
@@ -158,7 +162,8 @@ def single_slot(data: bytes, start: int) -> int | None:
     length = int.from_bytes(data[start - 4 : start])
     command = data[start : start + length]
     if operation in _WITH_RECEIPTS and len(command) - receipts_at(command) < 2 * _RECEIPT_BYTES:
-        # There is no room for a second receipt. The only one ends in its delivery number.
+        # The receipts are the last argument, and there is only one. So the command's last 8 bytes
+        # are that receipt's delivery number.
         slot = slot_of_delivery(int.from_bytes(command[-8:]))
     else:
         subjects = subjects_of(command)

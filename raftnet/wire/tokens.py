@@ -77,7 +77,11 @@ def encode_token_put(name: str, role: int, prefix: bytes, expires_ms: int, rando
 
 
 def decode_token_put(command: bytes) -> tuple[str, int, bytes, int, int]:
-    """Return the name, role, prefix, expires_ms and random number of a TOKEN_PUT, unchecked."""
+    """Return the name, role, prefix, expires_ms and `random` of a TOKEN_PUT, which creates a token.
+
+    `random` becomes the lower 32 bits of the token's ID. Only the layout is checked here, and not
+    whether the values are allowed.
+    """
     name, offset = _take_name(command, 1)
     prefix, offset = fields.take_text(command, offset)
     role, expires_ms, random = fields.take_rest(_PUT, command, offset)
@@ -158,7 +162,10 @@ def encode_token_copy(serial: int, revoked: list[int], rows: list[TokenRow]) -> 
 
 
 def decode_token_copy(command: bytes) -> tuple[int, list[int], list[TokenRow]]:
-    """Return the serial, the IDs of revoked tokens and the new rows in a TOKEN_COPY."""
+    """Decode a TOKEN_COPY, which gives a shard the changes in another shard's table of tokens.
+
+    Return the highest serial that the copy covers, the IDs of revoked tokens, and the new rows.
+    """
     (serial,), offset = fields.take(_U32, command, 1)
     packed_ids, offset = fields.take_counted(command, offset)
     # The rows have the layout of a listing, whose flag for further rows must be off.

@@ -83,4 +83,6 @@ def _describe_position(title: str, position: Position) -> str:
         return ""
     state = State(position.state).name.lower()
     group = describe_option("group", position.group)
+    # `number` is a priority, a due time or a delivery number, depending on the state. `place`
+    # orders the messages that have the same number.
     return f" {title} {state} {position.number} {position.place}{group}"

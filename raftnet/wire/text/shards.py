@@ -74,10 +74,12 @@ def map_command(command: bytes) -> str:
 
 def take_over(command: bytes) -> str:
     """Describe the arguments of a TAKE_OVER."""
-    counter, parcel_entry, seen_map, rows = shards.decode_take_over(command)
+    # The receiver's message ids, deliveries and key versions continue from at least `counter`. It
+    # executes the command only if its own map is still `expected_map`.
+    counter, parcel_entry, expected_map, rows = shards.decode_take_over(command)
     slots = shards.set_of(slot for slot, _ in rows)
-    text = f"slots {describe_slots(slots)} in map version {seen_map.version} counter {counter}"
-    if parcel_entry:  # the shard also takes back its own outgoing parcel
+    text = f"slots {describe_slots(slots)} in map version {expected_map.version} counter {counter}"
+    if parcel_entry:  # the receiver had packed a parcel for the lost shard, and takes it back
         text += f" parcel {parcel_entry}"
     return text
 

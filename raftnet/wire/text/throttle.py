@@ -8,8 +8,9 @@ from raftnet.wire.throttle import decode_throttle
 
 def describe_throttle(command: bytes) -> str:
     """Describe the arguments of a THROTTLE."""
-    # The queues share `spare` credits. Up to `queues` of them may draw, at least `few` each.
-    spare, few, queues, reply_bytes = decode_throttle(command)
-    if not few:  # 0 turns the throttle off
+    # Up to `queues_max` queues may take some of the `shared` credits, at least `share_min` each.
+    # `reply_bytes_max` limits the replies that the cluster stores for retries.
+    shared, share_min, queues_max, reply_bytes_max = decode_throttle(command)
+    if not share_min:  # 0 turns the throttle off
         return "off"
-    return f"spare {spare} few {few} queues {queues} replies {reply_bytes}"
+    return f"spare {shared} few {share_min} queues {queues_max} replies {reply_bytes_max}"
