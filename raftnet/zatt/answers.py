@@ -48,9 +48,9 @@ class Answers:
         self._say = say
         # `nobody` is the callback for when no node can be reached.
         self._client = AsyncClient(self._endpoint, LIMIT_S, nobody=stay_silent)
-        # A cache, because most keys do not change between two reads. For each stored key, it has
-        # the key's version, and the key and its value in MessagePack.
-        self._pair_cache: dict[bytes, tuple[int, bytes]] = {}
+        # A cache, because most keys do not change between two reads. It maps a name in the cluster
+        # to (version, packed item). An item is a key of the dictionary followed by its value.
+        self._packed_items: dict[bytes, tuple[int, bytes]] = {}
 
     async def answer(self, request: bytes) -> bytes:
         """Return the answer to a complete request. Raises MalformedError if it is invalid."""
@@ -75,8 +75,9 @@ class Answers:
         # The node has been erased, or has joined another cluster. A client works only with the
         # first cluster that it meets, so try again with a new one.
         if client is self._client:  # otherwise another request has already replaced it
+            # `nobody` is the callback for when no node can be reached.
             self._client = AsyncClient(self._endpoint, LIMIT_S, nobody=stay_silent)
-            self._pair_cache = {}
+            self._packed_items = {}  # this cache has the old cluster's data
             await client.close()
         return await handler(fields)
 
@@ -94,8 +95,9 @@ class Answers:
             status = await self._client.status(own_address)
             return _pack_dictionary(status.members, await self._read_pairs(local=own_address))
         except RefusedError as error:
-            if cluster.is_elsewhere(error):  # in another cluster, so `answer` tries again
-                raise
+            node_has_changed_cluster = cluster.is_elsewhere(error)
+            if node_has_changed_cluster:
+                raise  # `answer` tries again with a new client, which accepts the new cluster
             return messagepack.pack({})  # the node belongs to no cluster yet
 
     async def _read_pairs(self, local: str | None = None) -> list[bytes]:
@@ -104,14 +106,14 @@ class Answers:
         If `local` is the address of a node, read that node's own data, which may be stale. A pair
         is packed again only if its version has changed since the last read.
         """
-        old_cache = self._pair_cache
+        old_cache = self._packed_items
         new_cache = {}
         async for name, version, data in self._client.kv_list(stored.PREFIX, local):
             cached_version, pair = old_cache.get(name, (None, b""))
             if cached_version != version:
                 pair = _pack_pair(name, data)
             new_cache[name] = (version, pair)
-        self._pair_cache = new_cache
+        self._packed_items = new_cache
         return [pair for _, pair in new_cache.values() if pair]  # b"" if zatt could not read it
 
     async def _diagnostic(self, fields: dict[str, Any]) -> bytes:
@@ -133,7 +135,9 @@ class Answers:
             if action not in (_CHANGE, _DELETE):
                 raise MalformedError(f"unknown action {shown(action)}")
             if key == stored.CLUSTER:
-                await self._check_members(data.get("value"))
+                # This key is read-only, so nothing is written. But a client may write back all keys
+                # that it has read, so an unchanged value counts as a success.
+                await self._refuse_unless_current_members(data.get("value"))
             elif action == _CHANGE:
                 await self._client.kv_put(stored.key_name(key), stored.value_data(data["value"]))
             else:
@@ -142,7 +146,7 @@ class Answers:
             return self._report_failure(f"a write to the key {key!r:.80}", error)
         return _ANSWER_BY_SUCCESS[True]
 
-    async def _check_members(self, value: object) -> None:
+    async def _refuse_unless_current_members(self, value: object) -> None:
         """Raise MalformedError unless a value for the key `cluster` lists the current members.
 
         That key is read-only. But a client that copies the dictionary writes back every key that

@@ -119,7 +119,8 @@ def connect(place: Place) -> Client:
 def _first_status(endpoint: Endpoint) -> NodeStatus:
     """Return the status of the first server that answers, or raise the last one's error.
 
-    While one server is silent, the later ones may answer in its place, as its `rivals`.
+    The servers are tried in order, and the loop moves on when one fails. A server that is merely
+    silent need not be awaited: meanwhile the later ones are dialled too, as its `rivals`.
     """
     servers = endpoint.servers
     for index, server in enumerate(servers[:-1]):
@@ -183,7 +184,8 @@ def take(client: Client, name: bytes) -> bytes | None:
         if item is None:
             return None
         try:
-            # Delete the key only if it still has the version that was read. None: it is gone.
+            # Delete the key only if it still has the version that was read. The result is None if
+            # somebody else has deleted the key first.
             if client.kv_delete(name, {"version": item.version}) is not None:
                 return item.value
         except StateRefusedError:  # the key has changed since it was read

@@ -1,4 +1,4 @@
-"""The work of `zattd`: runs a raftnet node from zatt's settings, also for zatt's own clients.
+"""The work of `zattd`: runs a raftnet node from zatt's settings. It serves zatt's clients too.
 
 zatt is an older replicated dictionary, whose server `zattd` this replaces. The *plan* describes the
 node to start, and is made from the command line, the configuration file and the environment.
@@ -34,7 +34,7 @@ def run(words: list[str]) -> NoReturn:
         words = meant_words(words, lambda: names_of(parser))
         # `others` are the arguments that zattd does not know. They are options for the node.
         arguments, others = parser.parse_known_args(words)
-        if others and not others[0].startswith("-"):
+        if others and not others[0].startswith("-"):  # a later word may be an option's value
             parser.error(f"unrecognized arguments: {' '.join(others)}")
         plan = settings.read(arguments, others, os.environ)
         _check_options(plan.options)
@@ -55,7 +55,8 @@ def run(words: list[str]) -> NoReturn:
             f"{shlex.join([plan.storage, '-s', plan.address, *secret_options])}",
             file=sys.stderr,
         )
-    is_installed = True  # run as the command `raftnet node`, and not as node.py
+    # This flag only selects the node's default data directory, which the plan's --data overrides.
+    is_installed = True
     run_node(_node_arguments(plan), is_installed, ZATT)  # its port also serves zatt's protocol
 
 

@@ -145,10 +145,11 @@ async def _close(writer: asyncio.StreamWriter) -> None:
 
 
 async def _run(addresses: list[str]) -> None:
-    """Serve the connections that arrive on stdin, until `Helper.take` ends the process."""
+    """Serve the connections that arrive on stdin. `addresses` are those of the node itself."""
     node = socket.socket(fileno=os.dup(0))
     node.setblocking(False)
     helper = Helper(addresses)
+    # `take` accepts the connections that the node passes on, and exits when the node has gone.
     asyncio.get_running_loop().add_reader(node, helper.take, node)
     await asyncio.Event().wait()  # forever
 

@@ -45,8 +45,12 @@ def map_head(count: int) -> bytes:
     return _head(count, short_mark=0x80, short_end=16, marks=(0, 0xDE, 0xDF))
 
 
-def _pack(value: object, add: Callable[[bytes], None], depth: int) -> None:
-    """Pass the bytes of a value to `add`, in pieces. `depth` more levels may be nested."""
+def _pack(value: object, add: Callable[[bytes], None], levels_left: int) -> None:
+    """Pass the bytes of a value to `add`, in pieces. Lists and maps may nest `levels_left` deep.
+
+    `_head` encodes a type and a size. A size below `short_end` is added to `short_mark`, so 0 there
+    means that the type has no short form. `marks` are for sizes of 1, 2 and 4 bytes, or 0 for none.
+    """
     if value is None:
         add(b"\xc0")
     elif isinstance(value, bool):
@@ -71,7 +75,7 @@ def _pack(value: object, add: Callable[[bytes], None], depth: int) -> None:
             "zatt can store only strings, bytes, numbers, booleans, None, lists and "
             f"dicts, not {type(value).__name__}: {value!r:.80}"
         )
-    elif not depth:
+    elif not levels_left:
         raise MalformedError(f"lists and dicts can be nested at most {DEPTH_MAX} levels deep")
     elif isinstance(value, dict):
         add(map_head(len(value)))
@@ -81,12 +85,12 @@ def _pack(value: object, add: Callable[[bytes], None], depth: int) -> None:
                     f"the dict key {key!r:.80} could not be read back, because zatt "
                     "stores a tuple as a list: use a string or a number as the key"
                 )
-            _pack(key, add, depth - 1)
-            _pack(item, add, depth - 1)
+            _pack(key, add, levels_left - 1)
+            _pack(item, add, levels_left - 1)
     else:
         add(_head(len(value), short_mark=0x90, short_end=16, marks=(0, 0xDC, 0xDD)))
         for item in value:
-            _pack(item, add, depth - 1)
+            _pack(item, add, levels_left - 1)
 
 
 def _head(size: int, short_mark: int, short_end: int, marks: tuple[int, int, int]) -> bytes:
@@ -253,17 +257,21 @@ class Incoming:
         self._values_expected = 1  # how many values, including nested ones, are still expected
 
     def add(self, piece: bytes) -> bool:
-        """Append a piece, and return whether the value is complete. No value is scanned twice."""
+        """Append a piece, and return whether the outermost value is complete.
+
+        The scan continues where the previous call has stopped.
+        """
         data = self.data
         data += piece
         while self._values_expected and self._offset < len(data):
             extent = _extent(data, self._offset)
             if extent is None:  # the header of the next value is incomplete
                 return False
-            # A list or map has the size 0. Its `nested_count` values are scanned in later turns.
-            begin, size, nested_count = extent
-            if begin + size > len(data):
+            # `size` bytes follow the header. That excludes the `nested_count` values inside a list
+            # or map, which later turns of this loop scan.
+            header_end, size, nested_count = extent
+            if header_end + size > len(data):
                 return False
-            self._offset = begin + size
+            self._offset = header_end + size
             self._values_expected += nested_count - 1  # this value has arrived, and announces more
         return not self._values_expected

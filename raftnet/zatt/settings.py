@@ -229,11 +229,12 @@ def _host_and_port(address: object, port: int | None) -> tuple[str | None, int |
     if isinstance(address, str) and address.count(":") != 1 and not address.startswith("["):
         host = address  # a host without a port; with several colons, it is an IPv6 address
     else:
-        host, included_port = parse_address(read_founder(address))
+        host_port_text = read_founder(address)  # converts either form to "HOST:PORT"
+        host, included_port = parse_address(host_port_text)
         if port is None:
             port = included_port
     if host == "localhost":
-        host = HOST
+        host = HOST  # 127.0.0.1, so that both spellings give the same address
     return host, port
 
 
@@ -325,14 +326,16 @@ def _address(host: str, port: int) -> str:
     return format_address(host, port)
 
 
-def _remotes(hosts: list[str], ports: list[int], host_name: str, port_name: str) -> dict[str, str]:
-    """Pair the remote nodes' hosts and ports, and return the addresses by their index from "0".
+def _remotes(
+    hosts: list[str], ports: list[int], host_option: str, port_option: str
+) -> dict[str, str]:
+    """Pair the remote nodes' hosts and ports, and return {"0": address, "1": address, ...}.
 
-    `host_name` and `port_name` name the two options or variables in an error.
+    `host_option` and `port_option` are the options or variables that an error names.
     """
     if len(hosts) != len(ports):
         raise MalformedError(
-            f"got {len(hosts)} {host_name} and {len(ports)} {port_name} values: "
+            f"got {len(hosts)} {host_option} and {len(ports)} {port_option} values: "
             "each remote node needs one of each"
         )
     return {
@@ -466,7 +469,10 @@ def _layer_of_json(settings: object) -> Layer:
 
 
 def _node_option(name: str, value: object) -> str:
-    """Return a setting from the file as an option of `raftnet node`. True stands for a flag."""
+    """Return a setting from the file as an option of `raftnet node`. True stands for a flag.
+
+    The value is never False or None, because the caller leaves such settings out.
+    """
     option = f"--{name.replace('_', '-')}"
     if value is True:
         return option
@@ -491,10 +497,12 @@ def _read_members(value: object) -> dict[str, str]:
     else:
         nodes = dict(enumerate(value))
     members = {}
-    for name, node in nodes.items():
-        host, port = parse_address(read_founder(node))  # from "HOST:PORT" or [host, port]
-        members[str(name)] = _address(host, port)
+    for id_or_index, node in nodes.items():
+        host_port_text = read_founder(node)  # converts "HOST:PORT" or [host, port]
+        host, port = parse_address(host_port_text)
+        members[str(id_or_index)] = _address(host, port)
     has_duplicates = len(set(members.values())) < len(members)
+    # A list may merely repeat a node. But in a dict, two ids would claim the same address.
     if has_duplicates and isinstance(value, dict):
         raise MalformedError(f"two nodes have the same address: {_listed(members)}")
     return members

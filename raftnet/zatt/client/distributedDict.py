@@ -36,7 +36,7 @@ def _plain(other: Any) -> Any:
 
 
 def _stored_name_or_none(key: Any) -> bytes | None:
-    """Return the name under which a key is stored, or None if zatt cannot have such a key."""
+    """Return the name under which a key is stored, or None if the dictionary cannot hold it."""
     try:
         return stored.key_name(key)
     except (TypeError, OverflowError, UnicodeEncodeError, MalformedError):
@@ -76,10 +76,11 @@ class DistributedDict(UserDict[Any, Any]):
         append_retry_attempts: int = 3,
         refresh_policy: Any = RefreshPolicyAlways(),  # noqa: B008
     ) -> None:
+        # A Place is a (host, port) tuple. One that is made from a URL also has its credentials.
         self.server_address: Place = cluster.place_of(addr, port)
         self.append_retry_attempts = append_retry_attempts
         self.refresh_policy = refresh_policy
-        # The dictionary as it was last read. It answers reads while the policy allows no refresh.
+        # The local copy: the dictionary as it was last read. Reads use it until a refresh is due.
         self._copy: dict[Any, Any] | None = None
         cluster.connect(self.server_address)
         if not self._always_reads_cluster:  # reads may use the local copy, so fill it
