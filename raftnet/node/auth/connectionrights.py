@@ -1,8 +1,9 @@
 """The rights of each authenticated connection, and the end of revoked and expired tokens.
 
-A *grant* is what a token allows: a role, an expiry and a prefix of names. *Root* is a connection
-that is never checked, such as one that used the cluster's secret file. The tokens are stored in the
-*machine*, the replicated state machine. It is *lent* while another thread applies entries to it.
+A *grant* is what a token allows: a role, an expiry and a prefix of names. A `Rights` object has one
+token's name, ID and grant. *Root* is a connection that is never checked, such as one that used the
+cluster's secret file. The tokens are stored in the *machine*, the replicated state machine. It is
+*lent* while another thread applies entries to it.
 
 A token ends in two steps. At once, all of its connections lose their rights, waits and watches.
 They are closed later, after the pending answers have been sent. Closing is slow, so each turn of
@@ -27,7 +28,7 @@ from raftnet.wire.requests import REQUEST_HEAD_BYTES, ROLE_CLIENT, decode_hello
 from raftnet.wire.statistics import EXPIRING_MS, EXPIRING_TOKENS, Table
 from raftnet.wire.tokens import serial_of
 
-CLOSED_A_TURN = 50
+CLOSED_A_TURN = 50  # the most connections that one turn closes
 _NEVER_MS = 1 << 64
 _IN_USE_MS = 7 * 86_400_000  # a token counts as in use this long, so that weekly jobs count
 _NAMED_MAX = 10  # expiring tokens in the statistics
@@ -52,25 +53,26 @@ class ConnectionRights:
         self.roots: set[object] = set()  # connections that are never checked
         self.rights: dict[object, Rights] = {}  # of all other connections
         self.ending: dict[object, tuple[ErrorCode, str]] = {}  # connections to close, and why
-        # The tokens in use by name and ID, each with its connections in order of arrival.
+        # The tokens with open connections: (name, ID) -> (rights, connections in order of arrival).
         self._tokens: dict[tuple[str, int], tuple[Rights, dict[object, None]]] = {}
         self._removals = -1  # the machine's count of removed tokens at the last `follow_removals`
         self._next_expiry_ms = _NEVER_MS  # no token in use expires before this Unix time
-        # The tokens that have an expiry: name -> (ID, expiry, the node's time of the last use).
-        self._expiring: dict[str, tuple[int, int, int]] = {}
+        # For the statistics, which warn of expiries: the tokens with an expiry that have connected
+        # here, even if they are gone now. name -> (ID, Unix expiry, `state.now_ms` of the last use)
+        self._last_uses: dict[str, tuple[int, int, int]] = {}
 
     # --- connections come and go
 
     def check_token(self, name: str, token_id: int, unix_ms: int) -> Grant | tuple[ErrorCode, str]:
-        """Return the grant of a genuine token other than root, or the code and text of its refusal.
+        """Return the grant of a token other than root, or the code and text of its refusal.
 
-        The machine may lack the token. If this node has applied the token's creation, it must have
-        been revoked since. Otherwise this node may just be behind, so only the leader can call the
-        token unknown.
+        The caller has verified the token against the cluster's secret. A token that was created but
+        is no longer stored has been revoked. If this node has not seen the creation, the node may
+        just be behind, so only the leader can call the token unknown.
         """
         tokens = self._state.machine.executor.tokens
         # A token's ID contains a serial number, and `tokens.serial` is the highest one issued.
-        # Read it before the row: another thread may be applying the token's creation.
+        # Read that before `by_name`: another thread may be applying the token's creation.
         was_created = serial_of(token_id) <= tokens.serial
         row = tokens.by_name.get(name)
         if row is not None and row.id == token_id:
@@ -106,7 +108,7 @@ class ConnectionRights:
         rights, clients = self._tokens[name, token_id]
         self.rights[client] = rights
         clients[client] = None  # the dict is an ordered set
-        self._note_use(rights)
+        self._record_last_use(rights)
 
     def forget(self, client: object) -> None:
         """Forget a connection that is closed."""
@@ -114,16 +116,16 @@ class ConnectionRights:
         self.ending.pop(client, None)
         rights = self.rights.pop(client, None)
         if rights is not None:
-            self._note_use(rights)
+            self._record_last_use(rights)  # the token was in use until now
             _, clients = self._tokens[rights.name, rights.id]
             del clients[client]
             if not clients:
                 del self._tokens[rights.name, rights.id]
 
-    def _note_use(self, rights: Rights) -> None:
+    def _record_last_use(self, rights: Rights) -> None:
         """Record that a token is in use now, so that the statistics can warn of its expiry."""
         if rights.expires_ms:
-            self._expiring[rights.name] = rights.id, rights.expires_ms, self._state.now_ms
+            self._last_uses[rights.name] = rights.id, rights.expires_ms, self._state.now_ms
 
     def has_ended(self, client: object) -> bool:
         """Return whether the connection needs a grant and has none."""
@@ -205,18 +207,22 @@ class ConnectionRights:
     # --- tokens end
 
     def expiring_tables(self, unix_ms: int) -> list[Table]:
-        """Return the statistics table of the tokens in use that expire soon, if there are any."""
+        """Return the statistics table of the tokens in use that expire soon, if there are any.
+
+        `unix_ms` is the current Unix time. Uses are timed by the node's own clock, `state.now_ms`.
+        """
         since_ms = self._state.now_ms - _IN_USE_MS
         expiring_soon = []
-        for name, (token_id, expires_ms, used_ms) in self._expiring.items():
+        for name, (token_id, expires_ms, used_ms) in self._last_uses.items():
             if unix_ms < expires_ms <= unix_ms + EXPIRING_MS:
-                is_in_use = used_ms > since_ms or (name, token_id) in self._tokens
-                if is_in_use:
+                is_connected = (name, token_id) in self._tokens
+                if is_connected or used_ms > since_ms:
                     expiring_soon.append((expires_ms, name))
         if not expiring_soon:
             return []
+        total = len(expiring_soon)  # each row has it, because only the first few tokens get a row
         rows = [
-            (name.encode(), (expires_ms, len(expiring_soon)))
+            (name.encode(), (expires_ms, total))
             for expires_ms, name in heapq.nsmallest(_NAMED_MAX, expiring_soon)
         ]
         return [Table(EXPIRING_TOKENS, ("expires_ms", "count"), rows)]
@@ -227,20 +233,21 @@ class ConnectionRights:
         `is_new_machine` says that the machine was replaced, so that its count of removals cannot
         be compared with the previous count.
         """
-        tokens = self._state.machine.executor.tokens
-        if tokens.removals == self._removals and not is_new_machine:
+        stored = self._state.machine.executor.tokens
+        if stored.removals == self._removals and not is_new_machine:
             return
-        self._removals = tokens.removals
-        rows = tokens.by_name
+        self._removals = stored.removals
+        rows = stored.by_name
         revoked = [
             (name, token_id)
-            for name, token_id in self._tokens
+            for name, token_id in self._tokens  # those with open connections
             if name not in rows or rows[name].id != token_id
         ]
         self._end_tokens(revoked, ErrorCode.UNAUTHENTICATED, _REVOKED)
-        for name, (token_id, _, _) in list(self._expiring.items()):
+        # The statistics must no longer warn that a revoked token expires.
+        for name, (token_id, _, _) in list(self._last_uses.items()):
             if name not in rows or rows[name].id != token_id:
-                del self._expiring[name]
+                del self._last_uses[name]
 
     def expire(self, unix_ms: int) -> None:
         """End the connections whose tokens have expired, and find the time of the next expiry."""
@@ -277,9 +284,10 @@ class ConnectionRights:
         self._state.due_ms = 0  # run the next turn at once
 
     def close_some(self) -> None:
-        """Close up to CLOSED_A_TURN connections whose tokens have ended."""
-        for client, refusal in list(islice(self.ending.items(), CLOSED_A_TURN)):
-            if self.ending.pop(client, None) is not None:  # one closing may cause another
-                self._state.links.disconnect(client, *refusal)
+        """Close the connections whose tokens have ended, at most CLOSED_A_TURN in one turn."""
+        for client, (code, text) in list(islice(self.ending.items(), CLOSED_A_TURN)):
+            # An earlier `disconnect` in this loop may have closed and removed this client too.
+            if self.ending.pop(client, None) is not None:
+                self._state.links.disconnect(client, code, text)
         if self.ending:
             self._state.due_ms = 0  # continue in the next turn

@@ -72,17 +72,17 @@ def confine(
             name, offset = take_name(command, offset)
             if not name.startswith(prefix):
                 return None
-        elif field is _RECEIPTS:
+        elif field is _RECEIPTS:  # always the last field
             receipts = [
-                (message_id, _own_delivery(delivery, prefix, find_lease))
+                (message_id, _confine_delivery(delivery, prefix, find_lease))
                 for message_id, delivery in queuecommands.take_receipts(command, offset)
             ]
             return command[:offset] + queuecommands.encode_receipts(receipts)
-        elif field is _U64:  # this field and the next two kinds name nothing, and are skipped
+        elif field is _U64:  # skip a number
             offset += 8
-        elif field is _TEXT:
+        elif field is _TEXT:  # skip a text that is not a name
             _, offset = take_text(command, offset)
-        elif field is _RESULT:
+        elif field is _RESULT:  # skip a job's result: a flag byte, a length and the data
             _, offset = take_counted(command, offset + 1)
         elif field is _NAME_OR_EMPTY:
             name, offset = take_text(command, offset)
@@ -110,30 +110,33 @@ def confine_condition(
 ) -> TransactCondition | None:
     """Check one condition of a transaction, and return the condition to test instead.
 
-    Return None if it names a queue or key outside the prefix.
+    Return None if it names a queue or key outside the prefix. A condition on a lease names neither.
+    If that lease is outside the prefix, the returned condition has a number that matches no lease.
     """
     if isinstance(condition, LeasedCondition):
-        return LeasedCondition(condition.id, _own_delivery(condition.delivery, prefix, find_lease))
+        delivery = _confine_delivery(condition.delivery, prefix, find_lease)
+        return LeasedCondition(condition.id, delivery)
     if condition[0].startswith(prefix):  # the other conditions begin with a name
         return condition
     return None
 
 
-def _own_delivery(delivery: int, prefix: bytes, find_lease: FindLease) -> int:
+def _confine_delivery(delivery: int, prefix: bytes, find_lease: FindLease) -> int:
     """Return the delivery number to put in a receipt.
 
     The number is unchanged if its lease is inside the prefix. Otherwise it is replaced by one that
     makes the command fail: with MOVED if the lease belongs to another shard, and else with STALE.
 
-    A number without a lease is replaced too. Before the command is executed, a queue outside the
-    prefix could get a lease with that number.
+    A number without a lease is replaced too, because a queue outside the prefix could get a lease
+    with that number between this check and the execution of the command.
     """
-    lease = find_lease(delivery)
-    if isinstance(lease, Lease):
-        if lease.queue.startswith(prefix):
+    found = find_lease(delivery)
+    if isinstance(found, Lease):
+        if found.queue.startswith(prefix):
             return delivery
         return _NO_DELIVERY
-    if lease:  # True: the lease, if there is one, is in another shard
+    is_in_other_shard = found  # without a Lease, `find_lease` returns only this fact
+    if is_in_other_shard:
         return MOVED_DELIVERY
     return _NO_DELIVERY
 

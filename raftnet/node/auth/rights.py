@@ -67,7 +67,7 @@ _ACTIONS: dict[int, str] = {
     Kind.INVITE: "add a node",
 }
 # In a REQUEST, after the first command's length: its operation, and a name with its length.
-_FIRST_COMMAND = slice(REQUEST_HEAD_BYTES + 4, REQUEST_HEAD_BYTES + 4 + 2 + 255)
+_FIRST_COMMAND_SLICE = slice(REQUEST_HEAD_BYTES + 4, REQUEST_HEAD_BYTES + 4 + 2 + 255)
 _FORBIDDEN = encode_forbidden()
 # The commands and conditions in one request, including those in lists. The check runs in the loop,
 # and 2 MiB of tiny commands would otherwise hold it for nearly an election timeout.
@@ -108,11 +108,13 @@ def _allowed(role: Role, has_prefix: bool) -> tuple[frozenset[int], dict[int, tu
 
 
 def _action_of(command: bytes) -> str:
-    """Describe a command for a refusal, with its queue or key if it starts with one."""
-    row = Operation(command[0]).row
+    """Return a text such as "run `purge` on jobs", which describes a command in a refusal."""
+    definition = Operation(command[0]).row  # from the table in wire/operations.py
     # A variant such as "describe_with" is shown as the operation that it extends, "describe".
-    action = f"run `{row.display_name.removesuffix('_with')}`"
-    if row.rule.fields and row.rule.fields[0] in (Field.NAME, Field.PREFIX):
+    action = f"run `{definition.display_name.removesuffix('_with')}`"
+    argument_types = definition.rule.fields
+    # If the first argument names a queue or key, show that name.
+    if argument_types and argument_types[0] in (Field.NAME, Field.PREFIX):
         with contextlib.suppress(MalformedError):
             action += f" on {describe_name(take_text(command, 1)[0])}"
     return action
@@ -122,8 +124,8 @@ class Rights:
     """The rights of one token other than root."""
 
     __slots__ = (
-        "_fields_by_operation",
-        "_parts",
+        "_allowed_operations",
+        "_part_count",
         "_session_hash",
         "expires_ms",
         "id",
@@ -134,14 +136,15 @@ class Rights:
     )
 
     def __init__(self, name: str, token_id: int, grant: Grant) -> None:
-        import hashlib  # a node without a secret does not load it
+        import hashlib  # imported late, because only a node with a secret needs hashlib
 
-        self._parts = 0  # the commands and conditions so far in the request being checked
+        # Counts the commands and conditions of the request being checked, to enforce PARTS_MAX.
+        self._part_count = 0
         self.name = name
         self.id = token_id
         self.role, self.expires_ms, self.prefix = grant
         # The allowed kinds of frames, and the fields to check in each allowed operation.
-        self.kinds, self._fields_by_operation = _allowed(grant.role, has_prefix=bool(grant.prefix))
+        self.kinds, self._allowed_operations = _allowed(grant.role, has_prefix=bool(grant.prefix))
         # Maps the session ids that a client sends to ids that only this token can reach.
         self._session_hash = hashlib.blake2s(
             key=token_id.to_bytes(8, "big"), digest_size=SESSION_BYTES
@@ -155,8 +158,9 @@ class Rights:
                 "the cluster"
             )
         action = _ACTIONS.get(kind, f"send the frame {Kind(kind).name}")
-        if kind == Kind.REQUEST:  # name the first command, if it is a write
-            command = body[_FIRST_COMMAND]
+        if kind == Kind.REQUEST:
+            command = body[_FIRST_COMMAND_SLICE]
+            # The general text is "change queues or keys". For a write, say which change it was.
             if command and command[0] in _WRITES:
                 action = _action_of(command)
         return self._why_not(action, KINDS[kind])
@@ -208,14 +212,14 @@ class Rights:
         if operation not in _READS:
             raise ForbiddenError(f"operation {operation} is not allowed in a READ: send a REQUEST")
         if operation == Operation.QUEUES:
-            # `read_within` filters this listing itself, so only check that it is well-formed.
-            commands.decode_queues(command)
+            # This command lists all queues. `read_within` later drops those outside the prefix.
+            commands.decode_queues(command)  # raises if the command is malformed
             return framed
-        if operation not in self._fields_by_operation:
+        if operation not in self._allowed_operations:
             raise ForbiddenError(self._why_not(_action_of(command), _OPERATIONS[operation]))
-        checked = confine(
-            command, self._fields_by_operation[operation], self.prefix, find_lease=lambda _: None
-        )
+        fields = self._allowed_operations[operation]
+        # Narrow a listing to the prefix. A read has no receipts, so no lease is looked up.
+        checked = confine(command, fields, self.prefix, find_lease=lambda _: None)
         if checked is None:
             raise self._outside_prefix_error(_action_of(command))
         return encode_counted(checked)
@@ -228,38 +232,43 @@ class Rights:
         session. `body` must contain at least the whole head. Raises TooManyPartsError.
         """
         session = body[:SESSION_BYTES]
+        # INTERNAL_SESSION is reserved for the leader. It stays, so that the gateway refuses it.
         if session != NO_SESSION and session != INTERNAL_SESSION:
             hashed = self._session_hash.copy()
             hashed.update(session)
             if session.startswith(SESSION_MARK):
-                # The start of this id says which shard stores the session, so keep that part.
+                # The first HOME_BYTES of such an id say which shard stores the session. Keep them.
                 session = session[:HOME_BYTES] + hashed.digest()[HOME_BYTES:]
             else:
                 session = hashed.digest()
         head = session + body[SESSION_BYTES:REQUEST_HEAD_BYTES]
         try:
-            pieces = commands.split_commands(body, REQUEST_HEAD_BYTES)
+            sent = commands.split_commands(body, REQUEST_HEAD_BYTES)
         except MalformedError:
-            pieces = []
+            sent = []
         _, _, _, announced_count = requests.REQUEST.unpack(head)
-        if len(pieces) != announced_count:
+        if len(sent) != announced_count:
             # Pass on the malformed request without commands. The state machine then uses up its
             # sequence numbers, and answers BAD_REQUEST.
             return head, 0
-        self._parts = len(pieces)
-        if self._parts > PARTS_MAX:
+        self._part_count = len(sent)  # `_checked_list` adds the contents of each transaction
+        if self._part_count > PARTS_MAX:
             raise TooManyPartsError
-        checked = [self._checked_command(piece, find_lease) for piece in pieces]
-        if checked == pieces:
+        checked = [self._checked_command(command, find_lease) for command in sent]
+        if checked == sent:
             return head + body[REQUEST_HEAD_BYTES:], 0
-        parts = [_FORBIDDEN if piece is None else encode_counted(piece) for piece in checked]
-        return head + b"".join(parts), checked.count(None)
+        framed = [_FORBIDDEN if command is None else encode_counted(command) for command in checked]
+        return head + b"".join(framed), checked.count(None)
 
     def _checked_command(self, command: bytes, find_lease: FindLease) -> bytes | None:
-        """Return the command to execute instead, or None if it is forbidden or unreadable."""
+        """Return the command as it may be executed, or None if it is forbidden or unreadable.
+
+        For a token with a prefix, `confine` narrows a listing to that prefix, and invalidates the
+        receipts for leases in other queues. It finds the queue of a lease with `find_lease`.
+        """
         if not command:
             return None
-        fields = self._fields_by_operation.get(command[0])
+        fields = self._allowed_operations.get(command[0])
         if fields is None:  # the operation is not allowed
             return None
         try:
@@ -272,10 +281,14 @@ class Rights:
             return None
 
     def _checked_list(self, command: bytes, find_lease: FindLease) -> bytes | None:
-        """Return the transaction to execute instead, or None if any part of it is forbidden."""
-        conditions, pieces = transactions.decode_list(command)
-        self._parts += len(conditions) + len(pieces)
-        if self._parts > PARTS_MAX:
+        """Return a transaction as it may be executed, or None if anything in it is forbidden.
+
+        Conditions and commands that refer to a lease outside the token's prefix are changed so that
+        they match no lease. `find_lease` looks a lease up by its delivery number.
+        """
+        conditions, inner_commands = transactions.decode_list(command)
+        self._part_count += len(conditions) + len(inner_commands)  # the whole request's count
+        if self._part_count > PARTS_MAX:
             raise TooManyPartsError
 
         new_conditions = conditions
@@ -286,18 +299,19 @@ class Rights:
                 if confined is None:
                     return None
                 new_conditions.append(confined)
-        new_pieces = []
-        for piece in pieces:
+        new_commands = []
+        for inner in inner_commands:
             # The machine refuses a list in a list, and following it could exhaust the stack.
-            if not piece or piece[0] in LISTS:
+            if not inner or inner[0] in LISTS:
                 return None
-            checked = self._checked_command(piece, find_lease)
+            checked = self._checked_command(inner, find_lease)
             if checked is None:
                 return None
-            new_pieces.append(checked)
-        if new_pieces == pieces and new_conditions == conditions:
+            new_commands.append(checked)
+        if new_commands == inner_commands and new_conditions == conditions:
             return command
         # Encode the changed list as a TRANSACT. If it came as an EXECUTE, the older operation that
         # has no conditions, the result is the same.
-        framed = transactions.encode_transact(new_conditions, list(map(encode_counted, new_pieces)))
+        with_lengths = list(map(encode_counted, new_commands))
+        framed = transactions.encode_transact(new_conditions, with_lengths)
         return commands.split_commands(framed, 0)[0]  # without its length
