@@ -44,10 +44,12 @@ from raftnet.wire.text.describevalues import describe_name
 _MEASURE_MS = 10  # the shortest time between two measurements that requests cause
 _WAIT_MS_MAX = 2_000  # a request that waits this long without progress is refused with BUSY
 _SPARE_DIVISOR = 4  # the gateway's spare memory is this fraction of the free memory
+_REMEASURE_DIVISOR = 2 * _SPARE_DIVISOR  # this fraction of the room below the line may be pending
 _CLIENTS_DIVISOR = 10  # at the memory limit, sessions and waits may use this fraction of it
 _CLOSED_SESSION_BYTES = 46
 _UNACKNOWLEDGED_MAX = 100  # at the memory limit, the most stored replies of one session
-_OPERATION_AT = REQUEST_HEAD_BYTES + 4  # the offset of a request's first command, after its length
+_LENGTH_BYTES = 4  # of the length field before each command
+_OPERATION_AT = REQUEST_HEAD_BYTES + _LENGTH_BYTES  # the offset of a request's first command
 _SESSIONS_TEXT = (
     "memory is full, and sessions use much of it: reuse one client per program, "
     "close it on exit and acknowledge its replies; an idle session expires after 10 "
@@ -56,8 +58,8 @@ _SESSIONS_TEXT = (
 
 _Refusal = tuple[ErrorCode, str]
 _Request = tuple[object, int, bytes]  # client, request id, body
-# The request must wait. It gets this refusal only if it cannot wait any longer.
-_WAIT = (ErrorCode.BUSY, "earlier requests may need the memory that is left: retry later")
+# The request should be deferred. It gets this refusal only if it cannot wait any longer.
+_BUSY_REFUSAL = (ErrorCode.BUSY, "earlier requests may need the memory that is left: retry later")
 
 
 class Admission:
@@ -70,21 +72,24 @@ class Admission:
         self._memory = memory
         self._config = config
         self._allowances = Allowances(state, gateway, memory)
-        # A request may pass full_percent, but must leave the whole reserve.
+        # The line leaves room above it for the whole reserve for small writes (memoryreserve.py).
+        # By default that reserve has 5 % and must end by 98 %, so the line is at 93 %.
         self._line_percent = config.reserve_end_percent_max - config.reserve_percent
-        self._lowest_percent = 0  # the lowest usage in this term, but at least 100; 0: not known
-        self._granted_bytes = 0  # what `gateway.spare_bytes` would be if nothing were pending
+        # The usage from which an excess is counted: 100 %, or the lowest usage of this term if that
+        # is higher. It is 0 until the term's first measurement.
+        self._baseline_percent = 0
+        self._granted_bytes = 0  # the spare memory as granted, before any estimate was subtracted
         # The requests in flight that add links, each with the number that it adds.
         self._link_requests: list[tuple[Waiter, int]] = []
-        self._links = 0  # the sum of those numbers
+        self._link_count = 0  # the sum of those numbers
         self._remeasure_bytes = 0  # if more than this is pending, a new measurement is useful
         self._measured_ms: int | None = None  # None: measure before the next request
-        # The following dicts are keyed by `_order_key`, which is usually the session.
+        self._waiting_bytes = 0  # the total size of the waiting requests
+        # The three dicts are keyed by `_order_key`, which is usually the session.
         self._waiting: dict[object, deque[_Request]] = {}
-        self._waiting_bytes = 0
         self._waiting_since_ms: dict[object, int] = {}  # when the first request began to wait
         # Requests whose estimate takes several loop turns: the body, and the estimate so far.
-        self._unfinished: dict[object, tuple[bytes, Growth]] = {}
+        self._partial_estimates: dict[object, tuple[bytes, Growth]] = {}
         gateway.gate = self
         gateway.spare_bytes = 0
         memory.on_change = self._forget_measurement
@@ -116,18 +121,22 @@ class Admission:
             self._link_requests = [
                 (waiter, links) for waiter, links in self._link_requests if waiter in in_flight
             ]
-            self._links = sum([links for _, links in self._link_requests])
+            self._link_count = sum([links for _, links in self._link_requests])
         self._measured_ms = self._state.now_ms
-        # Growth beyond the limit is counted from the term's lowest usage, but at least from 100 %.
+        # Other methods count an excess of usage from the baseline. That is the limit (100 %), or
+        # the lowest usage of this term if the usage has been above the limit all the time.
         percent = max(memory.percent, 100)
-        self._lowest_percent = min(self._lowest_percent or percent, percent)
+        is_first_in_term = not self._baseline_percent
+        if is_first_in_term or percent < self._baseline_percent:
+            self._baseline_percent = percent
 
-        if memory.refusal or self._waiting or self._state.memory_note:
-            room = 0  # memory is short, so every request must be estimated here
+        has_memory_warning = self._state.memory_note
+        if memory.refusal or self._waiting or has_memory_warning:
+            room = 0  # without spare memory, the gateway passes every request to `admits`
         else:
-            room = memory.left_bytes(memory.full_percent)
-        # Measure again once the pending bytes exceed an eighth of the room below the line.
-        self._remeasure_bytes = memory.left_bytes(self._line_percent) // (2 * _SPARE_DIVISOR)
+            room = memory.left_bytes(memory.full_percent)  # until memory counts as full
+        # Measure again once this much is pending.
+        self._remeasure_bytes = memory.left_bytes(self._line_percent) // _REMEASURE_DIVISOR
         pending_bytes = sum([waiter.growth for waiter in admitted])
         self._grant(room // _SPARE_DIVISOR, pending_bytes)
 
@@ -135,34 +144,35 @@ class Admission:
         """Return an empty estimate, after a new measurement if much is pending."""
         state = self._state
         if self._measured_ms is None or (
-            # This is `_pending_bytes`, without the cost of the call.
+            # The gateway subtracts each pending request from the granted memory, so the difference
+            # is the pending bytes. The property `_pending_bytes` is not called, for speed.
             self._granted_bytes - self._gateway.spare_bytes > self._remeasure_bytes
             and state.now_ms >= self._measured_ms + _MEASURE_MS
         ):
             self._measure()
-        return Growth(state.machine.executor, self._links)
+        return Growth(state.machine.executor, self._link_count)
 
     # --- for the gateway
 
     def admits(self, waiter: Waiter, body: bytes) -> int | None:
-        """Decide whether to admit the next request of a session.
+        """Admit a request, and return the bytes that it needs for replies, leases and sessions.
 
-        If it is admitted, set `waiter.growth`, and return the part of that estimate that is for
-        replies, leases and sessions (`Growth.others`). Return None if the request was refused, has
-        to wait, or was replaced by a PACK with a lower limit.
+        The request's whole estimate is stored in `waiter.growth`. Return None if the request is not
+        admitted: it was refused, has to wait, or was replaced by a PACK with a lower limit.
         """
+        # If an earlier request of the same session is deferred, `holds` defers this one behind it.
         if self._waiting and self.holds(waiter, body):
             return None
         growth = self._new_estimate()
         # A large request takes several loop turns to estimate. Resume it where the last turn ended.
-        if self._unfinished and _order_key(waiter) in self._unfinished:
-            begun_body, begun_growth = self._unfinished.pop(_order_key(waiter))
+        if self._partial_estimates and _order_key(waiter) in self._partial_estimates:
+            begun_body, begun_growth = self._partial_estimates.pop(_order_key(waiter))
             if begun_body is body:
                 growth = begun_growth
         if not growth.add_request(body):  # the estimate continues in the next turn
-            self._unfinished[_order_key(waiter)] = body, growth
+            self._partial_estimates[_order_key(waiter)] = body, growth
             self._waiting_since_ms.setdefault(_order_key(waiter), self._state.now_ms)
-            self._let_wait(waiter, body)
+            self._defer(waiter, body)
             return None
 
         if growth.zones:
@@ -177,12 +187,16 @@ class Admission:
                 return None
 
         waiter.growth = growth.bytes + growth.others
-        if waiter.growth >= self._gateway.spare_bytes and not self._has_room(waiter, body, growth):
-            return None
+        if waiter.growth >= self._gateway.spare_bytes:
+            is_admitted = self._admit_beyond_spare(waiter, body, growth)
+            if not is_admitted:
+                return None
         if growth.changes_links:
-            added_links = max(growth.links - self._links, 1)
+            # `growth.links` includes the links in flight. A configuration may not have raised it,
+            # but counts as a link too.
+            added_links = max(growth.links - self._link_count, 1)
             self._link_requests.append((waiter, added_links))
-            self._links += added_links
+            self._link_count += added_links
         return growth.others
 
     def _why_unknown_zone(self, zones: list[bytes], body: bytes) -> str:
@@ -214,56 +228,58 @@ class Admission:
         parcel_bytes = self._memory.parcel_bytes(self._pending_bytes)
         return body[:REQUEST_HEAD_BYTES] + moves.limited(body[REQUEST_HEAD_BYTES:], parcel_bytes)
 
-    def _has_room(self, waiter: Waiter, body: bytes, growth: Growth) -> bool:
-        """Return whether to admit a request that does not fit into the spare memory.
+    def _admit_beyond_spare(self, waiter: Waiter, body: bytes, growth: Growth) -> bool:
+        """Admit, refuse or defer a request that does not fit into the spare memory.
 
-        If the result is False, the request has been refused or made to wait.
+        Return True if it is admitted. That may turn the throttle on.
         """
         memory = self._memory
         refusal = None
         if growth.brought:  # the request adds data
-            refusal = self._why_no_data(growth)
-        if refusal is None and memory.percent >= 100:
-            refusal = self._why_no_session(body)
+            refusal = self._refusal_of_data(growth)
+        if refusal is None and memory.percent >= 100:  # at the memory limit, sessions are limited
+            refusal = self._refusal_of_session(body)
 
         # A request for another shard is not refused, because it may fit there.
         if refusal is None or self._belongs_to_other_shard(body):
-            if growth.others > growth.bytes:  # it needs memory mostly for leases and replies
-                needed_bytes = self._pending_bytes + waiter.growth
-                if needed_bytes > memory.left_bytes(memory.full_percent):
+            # Compare its bytes for leases and replies with its bytes for new data.
+            if growth.others > growth.bytes:
+                estimate_bytes = waiter.growth
+                bytes_until_full = memory.left_bytes(memory.full_percent)
+                if self._pending_bytes + estimate_bytes > bytes_until_full:
                     self._allowances.start(self._pending_bytes)  # turn the throttle on
             return True
 
-        if refusal is _WAIT:
+        # Defer a request that may fit later. It is refused below only if it has waited too long.
+        if refusal is _BUSY_REFUSAL:
             now_ms = self._state.now_ms
             since_ms = self._waiting_since_ms.setdefault(_order_key(waiter), now_ms)
             if now_ms < since_ms + _WAIT_MS_MAX:
-                self._let_wait(waiter, body)
+                self._defer(waiter, body)
                 return False
         self._gateway.refuse(waiter.client, waiter.request_id, *refusal)
         return False
 
-    def _let_wait(self, waiter: Waiter, body: bytes) -> None:
-        """Start a queue of waiting requests for this request's session, with the request in it.
-
-        The session's later requests must not overtake it. So the gateway loses its spare memory,
-        which makes it pass every request to `admits`.
-        """
+    def _defer(self, waiter: Waiter, body: bytes) -> None:
+        """Defer a request: start a queue for its session, and append the request to that queue."""
         self._waiting[_order_key(waiter)] = deque()
-        self._grant(0, self._pending_bytes)
-        self._state.due_ms = 0  # run the next loop turn at once
-        self.holds(waiter, body)  # appends the request to the new queue
+        # The session's later requests must not overtake it. So take back the spare memory. The
+        # gateway must then ask Admission about every request. The pending bytes do not change.
+        self._grant(spare_bytes=0, pending_bytes=self._pending_bytes)
+        self._state.due_ms = 0  # make the next loop turn schedule the retry
+        self.holds(waiter, body)  # appends the request; the result is always True here
 
     def holds(self, waiter: Waiter, body: bytes) -> bool:
-        """Hold a request back if an earlier one of its session is waiting. Return True if so.
+        """Keep a request from overtaking the deferred requests of its session.
 
-        The request is queued after the earlier ones, or refused if too many bytes are waiting.
+        Return False if the session has none. Otherwise queue the request behind them, or refuse it
+        if too many bytes are queued, and return True.
         """
-        requests = self._waiting.get(_order_key(waiter))
+        requests = self._waiting.get(_order_key(waiter))  # the key is the session, or the client
         if requests is None:
             return False
         if self._waiting_bytes > self._state.config.gateway.waiting_bytes_max:
-            self._gateway.refuse(waiter.client, waiter.request_id, *_WAIT)
+            self._gateway.refuse(waiter.client, waiter.request_id, *_BUSY_REFUSAL)
         else:
             requests.append((waiter.client, waiter.request_id, body))
             self._waiting_bytes += len(body)
@@ -280,17 +296,18 @@ class Admission:
                     kept.append((client, request_id, body))
             self._waiting[key] = kept
 
-    def _why_no_data(self, growth: Growth) -> _Refusal | None:
+    def _refusal_of_data(self, growth: Growth) -> _Refusal | None:
         """Return the refusal of a request that adds data, or None if the request fits.
 
-        The result is _WAIT if the request may fit once the pending requests are applied.
+        The result is _BUSY_REFUSAL if the request may fit once the pending requests are applied.
         """
         memory = self._memory
         needed = growth.bytes
-        if growth.is_exchange():
-            # It removes about as much data as it adds, so it may even exceed the limit a little.
+        if growth.is_exchange():  # the request removes about as much data as it adds
+            # It may even exceed the memory limit by `exchange_percent`. The baseline is 100 %,
+            # unless the usage has been higher throughout this term.
             needed = growth.net_bytes
-            left = memory.left_bytes(self._lowest_percent + self._config.exchange_percent)
+            left = memory.left_bytes(self._baseline_percent + self._config.exchange_percent)
         elif memory.refusal:  # memory or a disk is full
             if memory.reserve.admit(growth):  # a small write may use the reserve
                 return None
@@ -299,11 +316,11 @@ class Admission:
             left = memory.left_bytes(self._line_percent)
         if needed <= max(left - self._pending_bytes, 0):
             return None
-        if needed <= left or self._links:  # the estimate is smaller once the links are applied
-            return _WAIT
+        if needed <= left or self._link_count:  # the estimate is smaller once the links are applied
+            return _BUSY_REFUSAL
         return memory.why_not_fitting(needed, self._line_percent)
 
-    def _why_no_session(self, body: bytes) -> _Refusal | None:
+    def _refusal_of_session(self, body: bytes) -> _Refusal | None:
         """Return the refusal of a request that would make the sessions grow, or None.
 
         This is called at the memory limit. A session stores each reply until its client has
@@ -315,15 +332,18 @@ class Admission:
         session_id, _, acknowledged, _ = REQUEST.unpack_from(body)
         session = sessions.by_id.get(session_id)
         first_operation = body[_OPERATION_AT : _OPERATION_AT + 1]  # empty if there is no command
-        # RELIEVING operations, such as a purge, can end an overload, so they are always allowed.
-        if session_id == NO_SESSION or not RELIEVING.isdisjoint(first_operation):
+        if session_id == NO_SESSION:
             return None
+        if first_operation and first_operation[0] in RELIEVING:
+            return None  # such an operation, for example a purge, can end an overload
         if session is not None:
-            # `firsts` has the first sequence number of each stored reply, and a reply is None while
-            # its request waits. A request is allowed if it acknowledges, and so frees, the oldest.
-            is_refused = len(session.firsts) >= _UNACKNOWLEDGED_MAX and (
-                acknowledged < session.firsts[0] or session.replies[0] is None
-            )
+            # `firsts` has the first sequence number of each stored reply.
+            if len(session.firsts) < _UNACKNOWLEDGED_MAX:
+                return None
+            # Refuse the request unless it frees the oldest reply by acknowledging it. A reply that
+            # is None does not exist yet, and cannot be freed.
+            frees_oldest = acknowledged >= session.firsts[0] and session.replies[0] is not None
+            is_refused = not frees_oldest
         else:
             used_bytes = (
                 SESSION_BYTES * len(sessions.by_id)
@@ -343,12 +363,13 @@ class Admission:
         Count it as pending and return its estimate in bytes, or return None if it does not fit.
         """
         growth = self._new_estimate()
-        growth.add(command[_OPERATION_AT - REQUEST_HEAD_BYTES :])  # without its length field
-        if growth.brought:  # it adds data
+        growth.add(command[_LENGTH_BYTES:])
+        # `brought` is the size of the message, and `bytes` the memory that the message needs.
+        if growth.brought:
             left_bytes = self._memory.left_bytes(self._line_percent) - self._pending_bytes
             if growth.bytes > left_bytes:
                 return None
-        self._gateway.spare_bytes -= growth.bytes
+        self._gateway.spare_bytes -= growth.bytes  # this raises `_pending_bytes` by as much
         return growth.bytes
 
     @property
@@ -356,7 +377,7 @@ class Admission:
         """When `tick` must be called for the waiting requests, or None if none waits."""
         if not self._waiting:
             return None
-        if self._unfinished:
+        if self._partial_estimates:  # a large request is partly estimated, so continue at once
             return self._state.now_ms
         return self._state.now_ms + _MEASURE_MS
 
@@ -370,39 +391,45 @@ class Admission:
 
         The node must be serving, and no other thread may be using the state machine.
         """
-        if self._allowances.is_due:
+        if self._allowances.is_due:  # the throttle may need to be turned on, off or renewed
             if self._measured_ms is None:
                 self._measure()
-            # How far the usage has grown beyond the limit in this term.
-            excess_percent = max(0, self._memory.percent - self._lowest_percent)
+            # The baseline is 100 %, unless the usage has been higher throughout this term.
+            excess_percent = max(0, self._memory.percent - self._baseline_percent)
             self._allowances.update(self._pending_bytes, excess_percent)
         if self._waiting and self._state.now_ms >= (self._measured_ms or 0) + _MEASURE_MS:
             self._measure()
             longest_waiting_first = sorted(self._waiting, key=self._waiting_since_ms.__getitem__)
-            for key in longest_waiting_first:
-                self._try_again(key)
+            for session in longest_waiting_first:
+                self._try_again(session)
         else:
-            # An unfinished estimate continues without waiting for a measurement.
-            unfinished_keys = [key for key in self._waiting if key in self._unfinished]
-            for key in unfinished_keys:
-                self._try_again(key)
+            # A large request takes several turns to estimate. That needs no new measurement.
+            partly_estimated = [
+                session for session in self._waiting if session in self._partial_estimates
+            ]
+            for session in partly_estimated:
+                self._try_again(session)
         if not self._waiting:
             self._waiting_since_ms.clear()
-            self._unfinished.clear()
+            self._partial_estimates.clear()
 
-    def _try_again(self, key: object) -> None:
-        """Resubmit the waiting requests of one session in order, until one has to wait again."""
-        requests = self._waiting.pop(key)
+    def _try_again(self, session: object) -> None:
+        """Resubmit the waiting requests of one session in order, until one has to wait again.
+
+        `session` is a result of `_order_key`.
+        """
+        requests = self._waiting.pop(session)
         while requests:
             client, request_id, body = requests.popleft()
             self._waiting_bytes -= len(body)
             if not self._gateway.request(client, request_id, body):
                 # The gateway did nothing, because it must hear from a quorum first.
-                self._gateway.refuse(client, request_id, *_WAIT)
-            if key in self._waiting:  # the request waits again, and the others stay behind it
-                self._waiting[key] += requests
+                self._gateway.refuse(client, request_id, *_BUSY_REFUSAL)
+            # The gateway calls back into `admits`, which may have deferred the request again.
+            if session in self._waiting:
+                self._waiting[session] += requests  # the others stay behind it
                 return
-            self._waiting_since_ms.pop(key, None)
+            self._waiting_since_ms.pop(session, None)
 
     def close(self, leader: str) -> None:
         """End the term. Refuse the waiting requests, which were not executed, and name `leader`."""
@@ -417,11 +444,11 @@ class Admission:
                 )
         self._waiting = {}
         self._waiting_since_ms = {}
-        self._unfinished = {}
+        self._partial_estimates = {}
         self._link_requests = []
         self._waiting_bytes = 0
-        self._lowest_percent = 0
-        self._links = 0
+        self._baseline_percent = 0
+        self._link_count = 0
         self._allowances.close()
         self._forget_measurement()
 

@@ -32,7 +32,7 @@ _FEW_MIN = 4
 _FEW_MAX = 256
 # Stored replies may use this fraction of the memory limit, and a smaller one if memory is full.
 _REPLIES_DIVISOR = 4
-_FULL_REPLIES_DIVISOR = 10
+_REPLIES_DIVISOR_WHEN_FULL = 10
 _REPLY_BYTES_MIN = 8 * MIB  # a dequeue may take a quarter of that
 
 
@@ -43,8 +43,9 @@ class Allowances:
         self._state = state
         self._gateway = gateway
         self._memory = memory
-        self._last_sent: Waiter | None = None  # the last THROTTLE of this term
-        self._last_sent_ms = -_INTERVAL_MS
+        # The gateway's record of this term's last THROTTLE, which tells whether that is applied.
+        self._last_sent: Waiter | None = None
+        self._last_sent_ms = -_INTERVAL_MS  # so that the first THROTTLE may be sent at time 0
 
     def close(self) -> None:
         """Forget the term that has ended."""
@@ -54,33 +55,33 @@ class Allowances:
     def is_due(self) -> bool:
         """Whether `update` may have something to do."""
         state = self._state
-        if state.machine.executor.throttle.is_on or self._is_needed:
+        if state.machine.executor.throttle.is_on or self._needs_throttle:
             return state.now_ms >= self._last_sent_ms + _INTERVAL_MS
         return False
 
     @property
-    def _is_needed(self) -> bool:
+    def _needs_throttle(self) -> bool:
         """Whether the throttle should be on, because memory is full or many replies are stored."""
         machine = self._state.machine
-        reply_share = self._reply_bytes
+        reply_limit = self._reply_limit_bytes
         if not (machine.executor.queues.by_name or machine.sessions.by_id):
-            # This node may be new. Once it has written an entry, it can no longer join a cluster.
+            # This node may be new. A THROTTLE would be a log entry, and a node that has written an
+            # entry can no longer join another cluster.
             return False
-        # Replies need the throttle only if their share of the memory is below their usual limit.
-        # It starts when they use half of that share.
-        return self._memory.is_full or (
-            reply_share < machine.executor.config.kept_reply_bytes_max
-            and reply_share < 2 * machine.sessions.kept_bytes
-        )
+        if self._memory.is_full:
+            return True
+        if reply_limit >= machine.executor.config.kept_reply_bytes_max:
+            return False  # the machine's own limit on stored replies is low enough
+        return 2 * machine.sessions.kept_bytes > reply_limit  # replies use over half of their limit
 
     @property
-    def _reply_bytes(self) -> int:
+    def _reply_limit_bytes(self) -> int:
         """The share of the memory that stored replies may use, in bytes."""
-        limit = self._memory.smallest_limit
+        limit = self._memory.smallest_limit  # the lowest memory limit of any voter
         if not limit:  # no memory limit is known
             return self._state.config.machine.kept_reply_bytes_max
         if self._memory.is_full:
-            return max(limit // _FULL_REPLIES_DIVISOR, _REPLY_BYTES_MIN)
+            return max(limit // _REPLIES_DIVISOR_WHEN_FULL, _REPLY_BYTES_MIN)
         return max(limit // _REPLIES_DIVISOR, _REPLY_BYTES_MIN)
 
     def start(self, pending_bytes: int) -> None:
@@ -89,7 +90,7 @@ class Allowances:
             self._send(self._allowance(pending_bytes))
 
     def update(self, pending_bytes: int, excess_percent: int) -> None:
-        """Turn the throttle on or off, or give new credits if any were used.
+        """Turn the throttle on or off, or renew it if credits were used or its reply limit is old.
 
         `excess_percent` is how far the usage has grown above the limit. Each percent doubles the
         interval between two allowances.
@@ -97,33 +98,38 @@ class Allowances:
         state = self._state
         memory = self._memory
         throttle = state.machine.executor.throttle
-        if not self._is_needed and pending_bytes <= max(0, memory.left_bytes(memory.full_percent)):
-            if throttle.is_on:
-                self._send(Allowance())  # an empty allowance turns the throttle off
-            return
-        # `throttle.left` is the rest of the current allowance. `throttle.credits` is empty until a
-        # queue draws from it.
-        has_new_reply_limit = throttle.left.reply_bytes != self._reply_bytes
+        if not self._needs_throttle:
+            bytes_until_full = max(0, memory.left_bytes(memory.full_percent))
+            if pending_bytes <= bytes_until_full:  # the pending requests cannot fill the memory
+                if throttle.is_on:
+                    self._send(Allowance())  # an empty allowance turns the throttle off
+                return
+        current_allowance = throttle.left
+        has_new_reply_limit = current_allowance.reply_bytes != self._reply_limit_bytes
         credits_due_ms = self._last_sent_ms + (_INTERVAL_MS << excess_percent)
+        # `throttle.credits` is empty until a queue draws from the current allowance.
         if has_new_reply_limit or (throttle.credits and state.now_ms >= credits_due_ms):
             self._send(self._allowance(pending_bytes))
 
     def _allowance(self, pending_bytes: int) -> Allowance:
         """Return an allowance for half of the memory that is left below the limit."""
-        limit = self._memory.smallest_limit
+        limit = self._memory.smallest_limit  # the lowest memory limit of any voter
         room = max(0, self._memory.left_bytes(percent=100) - pending_bytes) // 2
-        # A queue gets `few_credits` even without room. Limit the number of queues that get them.
-        few_credits = min(max(limit // _LIMIT_BYTES_PER_CREDIT, _FEW_MIN), _FEW_MAX)
-        bytes_per_queue = few_credits * _CREDIT_BYTES + _QUEUE_BYTES
+        shared_credits = room // _CREDIT_BYTES  # a pool from which all queues draw
+
+        # Even if the pool is empty, a queue gets a few credits: more on nodes with more memory.
+        guaranteed_credits = min(max(limit // _LIMIT_BYTES_PER_CREDIT, _FEW_MIN), _FEW_MAX)
+        # These may come on top of the pool, so the number of queues is bounded by `room` too.
+        bytes_per_queue = guaranteed_credits * _CREDIT_BYTES + _QUEUE_BYTES
         queues = min(max(room // bytes_per_queue, _QUEUES_MIN), _QUEUES_MAX)
-        shared_credits = room // _CREDIT_BYTES
-        return Allowance(shared_credits, few_credits, queues, self._reply_bytes)
+        return Allowance(shared_credits, guaranteed_credits, queues, self._reply_limit_bytes)
 
     def _send(self, allowance: Allowance) -> None:
-        """Send a THROTTLE, unless the cluster is too old for it or the last one is not applied."""
+        """Send a THROTTLE, unless the previous THROTTLE is still waiting to be applied."""
         state = self._state
-        if state.machine.state_version < Operation.THROTTLE.row.since:
-            return
+        first_version_with_throttle = Operation.THROTTLE.row.since
+        if state.machine.state_version < first_version_with_throttle:
+            return  # the cluster is too old for this command
         if self._last_sent is None or self._last_sent.is_applied:
             self._last_sent = self._gateway.send_urgent([encode_throttle(allowance)])
             self._last_sent_ms = state.now_ms

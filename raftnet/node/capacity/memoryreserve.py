@@ -18,26 +18,27 @@ class Reserve:
     def __init__(self) -> None:
         self.free_bytes = 0  # as last measured
         self.keys_only_bytes = 0  # the last part, which enqueues must leave for locks
-        self._spent_bytes = 0  # admitted, and possibly not yet measured
+        self._unmeasured_bytes = 0  # admitted, and possibly not yet measured
 
     def measured(self) -> None:
-        """Halve `_spent_bytes` after a new measurement, which includes the writes admitted so far.
+        """Note a new measurement: halve the bytes that count as admitted but not measured.
 
-        It is not reset to 0, because nodes that lag have not applied all of those writes yet.
+        They do not fall to 0, because nodes that lag have not applied all admitted writes yet.
         """
-        self._spent_bytes //= 2
+        self._unmeasured_bytes //= 2
 
     def admit(self, growth: Growth) -> bool:
         """Return whether the request with this estimate may use the reserve. If so, count it."""
-        # Each queue that gets messages must be smaller than the rest of the reserve.
+        # After this request, the free reserve must still be as large as each queue that gets
+        # messages. An enqueue must also leave `keys_only_bytes`, which are kept for locks.
         must_stay_free = 0
         for queue in growth.targets.values():
             # The bodies of the ready messages and of all others, and the overhead of each message.
             queue_bytes = queue.size_bytes + queue.away_bytes + PLAIN_BYTES * queue.held()
             must_stay_free = max(must_stay_free, queue_bytes + self.keys_only_bytes)
-        left_bytes = self.free_bytes - self._spent_bytes
+        left_bytes = self.free_bytes - self._unmeasured_bytes
         # `growth.largest` is the size of the request's largest command that adds data.
         if growth.largest > _SMALL_BYTES or growth.bytes + must_stay_free > left_bytes:
             return False
-        self._spent_bytes += growth.bytes
+        self._unmeasured_bytes += growth.bytes
         return True
