@@ -54,9 +54,9 @@ _MB = 1_000_000
 # fraction of the limit. A small entry needs several times the memory of its data.
 _CHANGES_DIVISOR = 200
 _ENTRIES_DIVISOR = 800
-_DRAINED_ENTRIES_BYTES = 64 * 1024  # this much of the log stays cached after a drain
-_DISK_GROWTH = 4  # a byte of state uses disk space this many times faster than memory
-_PACK_FACTOR = 2  # PACK needs this many times the size of its parcel in memory
+_LOG_CACHE_KEPT_BYTES = 64 * 1024  # this much of the log stays cached after a drain
+_DISK_SPEED_FACTOR = 4  # a byte of state uses disk space this many times faster than memory
+_MEMORY_PER_PARCEL_BYTE = 2  # PACK needs this many times the size of its parcel in memory
 _DISK_COPIES = 3  # an installed parcel is in the log, in the snapshot and in pages
 # A node without data uses this much, and an eighth of its limit for caches.
 _EMPTY_BYTES = 32 * MIB
@@ -97,7 +97,7 @@ class _Gauge:
 
     def __init__(self, config: MemoryConfig) -> None:
         self._config = config
-        self._reserve_end_percent = 0  # of the limit; set when the resource becomes full
+        self._reserve_end_percent = 0  # the usage, in % of the limit, that exhausts the reserve
         self.level = _Level.ROOM
         self.reserve_bytes = 0  # the unused part of the reserve
         self.keys_only_bytes = 0  # the last part of the reserve, which enqueues may not use
@@ -122,6 +122,7 @@ class _Gauge:
         self.reserve_bytes = min(
             use.limit * self._reserve_end_percent // 100 - use.used for use in uses
         )
+        # The last bytes of the reserve are kept for writes of keys, such as locks.
         self.keys_only_bytes = worst.limit * config.keys_only_percent // 100
         self.left_bytes = worst.limit * config.full_percent // 100 - worst.used
         return worst
@@ -163,11 +164,11 @@ class Memory:
         self._reports: dict[str, MemoryUse] = {}
         self._own_used_at_report: dict[str, int] = {}  # `_used` when each report arrived
         self._disks: dict[str, DiskUse] = {}
-        self._too_old: set[str] = set()  # nodes whose release does not know the MEMORY frame
+        self._old_releases: set[str] = set()  # nodes whose release does not know the MEMORY frame
         self._asked_term = 0  # the term in which the voters were last asked
 
-        self._memory = _Gauge(self._config)
-        self._disk = _Gauge(self._config)
+        self._memory_gauge = _Gauge(self._config)
+        self._disk_gauge = _Gauge(self._config)
         self.refusal = ""  # the error text for clients; "": nothing is refused
         self.reserve = Reserve()
         self.on_change: Callable[[], None] = lambda: None  # called after each `_judge`
@@ -177,13 +178,14 @@ class Memory:
 
         self._peak_state_bytes = 0  # since free memory was last returned to the system
         self._has_shrunk = False  # whether the state has shrunk since the log was last compacted
-        self._snapshot_index = 0  # as of the last `look` during which no snapshot was in progress
+        self._snapshot_index = 0  # where the last finished snapshot ends, when last checked
 
-        # Moves stop a little before the warning, because measurements vary and caches still grow.
-        self._move_percent = self._config.warn_percent - self._config.reserve_percent
-        self._disk_room = UNLIMITED_BYTES  # the largest parcel that keeps all disks below that
-        # The log index at which this shard last received data, and whether it has no parcel to
-        # send. The pair changes with each step of a move.
+        # A move may fill a node up to this usage, by default 70 % of its limit. That is a little
+        # below the level SHORT, because measurements vary and caches still grow.
+        self._move_fill_percent_max = self._config.warn_percent - self._config.reserve_percent
+        self._disk_parcel_bytes_max = UNLIMITED_BYTES  # the largest that every disk can receive
+        # Compared between measurements, to notice each step of a move: the log index at which this
+        # shard last received data, and the value of `shards.parcel is None`.
         self._move_progress = 0, True
         self.disk_tables: list[Table] = []  # for STATISTICS, while a disk is nearly full
 
@@ -193,13 +195,15 @@ class Memory:
     def is_new_leader(self) -> bool:
         """Whether this node leads a term in which it has not asked the voters yet.
 
-        A follower may be full, so the caller should measure and ask them at once, with `look`.
+        A voter may be full, so the caller should then call `look` at once, which asks the voters.
+        A node that can measure neither memory nor disk space never asks, and gets False.
         """
-        return self._state.serving_term not in (0, self._asked_term) and self._is_measured
+        # `serving_term` is 0 unless this node is the leader.
+        return self._state.serving_term not in (0, self._asked_term) and self._can_measure
 
     @property
-    def _is_measured(self) -> bool:
-        """Whether this node knows its memory usage or its free disk space."""
+    def _can_measure(self) -> bool:
+        """Whether this node can measure its memory usage or its free disk space."""
         return self._measure is not None or self._state.disk_free_bytes is not None
 
     def look(self) -> int:
@@ -209,45 +213,50 @@ class Memory:
         """
         state = self._state
         look_ms = self._config.look_ms
-        if not self._is_measured:
+        if not self._can_measure:
             return look_ms
         if state.serving_term:  # this node is the leader
             self._ask_voters()
         else:
             self._reports.clear()
             self._disks.clear()
-        if self._memory.level == _Level.FULL:
+        if self._memory_gauge.level == _Level.FULL:
             self._trim_caches()
-        self._measure_own(returns_memory=self._has_freed_much())
-        self.reserve.measured()
+        self._measure_own(releases_free=self._track_shrinking())
+        self.reserve.measured()  # tells the reserve that there is a new measurement
         self._judge()
 
         # Measure again before fast growth could fill the memory or the disk.
-        if self._measure is not None:
-            look_ms = min(look_ms, self._time_to_fill_ms(self._memory.left_bytes))
+        if self._measure is not None:  # the memory can be measured
+            look_ms = min(look_ms, self._time_to_fill_ms(self._memory_gauge.left_bytes))
         if state.disk_free_bytes is not None:
-            state.disk_look_ms = self._time_to_fill_ms(self._disk.left_bytes // _DISK_GROWTH)
+            # Tell the server too how often to measure the disk, which fills faster than memory.
+            state.disk_look_ms = self._time_to_fill_ms(
+                self._disk_gauge.left_bytes // _DISK_SPEED_FACTOR
+            )
             look_ms = min(look_ms, state.disk_look_ms)
         return look_ms
 
     def _time_to_fill_ms(self, left_bytes: int) -> int:
         """Return how soon fast growth could use up `left_bytes`, as a delay for the next check.
 
-        If nothing is left, return the usual interval between two measurements, `look_ms`.
+        If nothing is left, growth is refused already and needs no quick checks. The result is then
+        the usual interval between two measurements, `look_ms`.
         """
         config = self._config
         if left_bytes <= 0:
             return config.look_ms
         return max(left_bytes // config.growth_bytes_per_ms, config.look_ms_min)
 
-    def _has_freed_much(self) -> bool:
-        """Return whether free memory should be returned to the system now.
+    def _track_shrinking(self) -> bool:
+        """Track how the state shrinks, and return True if free memory should be released now.
 
-        Returning much memory at once blocks the node. So while a backlog is drained, this is true
-        each time the state has shrunk by `return_bytes`.
+        Releasing much memory to the system at once blocks the node. So while a backlog is drained,
+        the result is True each time the state has shrunk by `return_bytes`.
 
-        It is true once more when the next snapshot has compacted the log. This call then also
-        empties the cache of log entries, which lie scattered over the memory that the messages had.
+        It is True once more when the next snapshot has compacted the log. This call then also drops
+        most cached log entries. They are scattered among the freed messages, and would keep that
+        memory from being released.
         """
         state = self._state
         state_bytes = self._snapshots.footprint.state_bytes
@@ -264,7 +273,7 @@ class Memory:
         if not self._has_shrunk or not has_compacted or state.raft is None:
             return False
         self._has_shrunk = False
-        state.raft.log.trim_memory(_DRAINED_ENTRIES_BYTES)
+        state.raft.log.trim_memory(_LOG_CACHE_KEPT_BYTES)
         return True
 
     @property
@@ -279,24 +288,26 @@ class Memory:
         if self._state.raft is not None:
             self._state.raft.log.trim_memory(self.smallest_limit // _ENTRIES_DIVISOR)
 
-    def _measure_own(self, returns_memory: bool = False) -> None:
+    def _measure_own(self, releases_free: bool = False) -> None:
         """Measure this node's memory into `_used`.
 
-        From a certain usage on, the measurement is precise: free memory is first returned to the
-        system. With `returns_memory`, that is done at any usage.
+        From a certain usage on, the measurement is precise: free memory is first released to the
+        system. With `releases_free`, that is done at any usage.
         """
         if self._measure is None:
             return
-        if self._used and self._snapshots.is_busy and not self._state.serving_term:
-            return  # a follower that loads a snapshot holds two states, so keep the previous figure
+        if self._used and self._snapshots.is_busy:  # a received snapshot is being installed
+            is_leader = self._state.serving_term
+            if not is_leader:
+                return  # this node holds two states for a moment, so keep the previous figure
 
         precise_from_bytes = self.smallest_limit * self._config.warn_percent // 100
         shards = self._state.machine.shards
         previous_progress = self._move_progress
-        # This pair changes when a parcel is received, packed or delivered.
+        # This pair changes when a parcel is received, packed or delivered. Each frees much memory.
         self._move_progress = shards.received_index, shards.parcel is None
-        if returns_memory or self._move_progress != previous_progress:
-            precise_from_bytes = 0  # each step of a move frees much memory too
+        if releases_free or self._move_progress != previous_progress:
+            precise_from_bytes = 0  # release free memory at any usage
         self._used = self._measure(precise_from_bytes)
 
     def _ask_voters(self) -> None:
@@ -306,13 +317,13 @@ class Memory:
         """
         state = self._state
         raft = state.raft
-        assert raft is not None, "it leads"
+        assert raft is not None, "it leads"  # only a leader calls this
         other_voters = dict.fromkeys(
             state.address_of(node_id)
             for node_id in raft.membership.voters
             if node_id != state.node_id
         )
-        # Judge by address, not by id. A node that lost its data returns at the same address with a
+        # Collect addresses, not ids. A node that lost its data returns at the same address with a
         # new id, and its old id stays silent.
         reachable = {
             state.address_of(node_id)
@@ -331,9 +342,9 @@ class Memory:
 
         for address in other_voters:
             is_reachable = address in reachable
-            if not is_reachable or address in self._too_old:
+            if not is_reachable or address in self._old_releases:
                 self._disks.pop(address, None)
-            if address not in self._too_old and (is_reachable or self.is_new_leader):
+            if address not in self._old_releases and (is_reachable or self.is_new_leader):
                 state.links.send_frame(address, Kind.MEMORY, b"")
         self._asked_term = state.serving_term
 
@@ -349,9 +360,14 @@ class Memory:
             return
         self._measure_own()
         disk = None
-        if not state.disk_full:  # a node that cannot write at all does not count
+        # A node that cannot write at all reports no disk. The cluster continues without that node,
+        # so the leader must not refuse requests because of it.
+        if not state.disk_full:
             disk = self._own_disk()
-        state.answer(client, request_id, Kind.MEMORY_REPLY, encode_memory_reply(self.use, disk))
+        memory_report = self.use
+        state.answer(
+            client, request_id, Kind.MEMORY_REPLY, encode_memory_reply(memory_report, disk)
+        )
 
     def _own_disk(self) -> DiskUse | None:
         """Return the report about this node's disk, or None if its free space is unknown."""
@@ -367,7 +383,7 @@ class Memory:
         if self._measure is not None:
             limit = self._config.limit_bytes
         # Only the leader, which refuses requests, reports that memory is full.
-        is_full = bool(self._state.serving_term) and self._memory.level == _Level.FULL
+        is_full = bool(self._state.serving_term) and self._memory_gauge.level == _Level.FULL
         return MemoryUse(self._used, limit, is_full)
 
     @property
@@ -378,7 +394,7 @@ class Memory:
     @property
     def refuses_for_disk(self) -> bool:
         """Whether this node is the leader and refuses growth because a disk is nearly full."""
-        return bool(self._state.serving_term) and self._disk.level == _Level.FULL
+        return bool(self._state.serving_term) and self._disk_gauge.level == _Level.FULL
 
     def told(self, address: str, body: bytes) -> None:
         """Record the report in a voter's MEMORY_REPLY. Raises MalformedError."""
@@ -388,8 +404,9 @@ class Memory:
             return
         if use.limit:  # 0: the voter does not measure its memory
             self._reports[address] = use
+            # Until its next report, the voter is assumed to grow as much as this node does.
             self._own_used_at_report[address] = self._used
-        if disk is None:
+        if disk is None:  # the voter does not know its free space, or cannot write at all
             self._disks.pop(address, None)
         else:
             self._disks[address] = disk
@@ -397,11 +414,11 @@ class Memory:
 
     def not_known(self, address: str) -> None:
         """Stop asking the node at `address`, because its release does not know the MEMORY frame."""
-        self._too_old.add(address)
+        self._old_releases.add(address)
 
     def connected(self, address: str) -> None:
         """Ask the node at `address` again after a reconnect, because it may have been upgraded."""
-        self._too_old.discard(address)
+        self._old_releases.discard(address)
 
     # --- for the admission of requests
 
@@ -413,7 +430,7 @@ class Memory:
     @property
     def is_full(self) -> bool:
         """Whether a voter's memory is full."""
-        return self._memory.level == _Level.FULL
+        return self._memory_gauge.level == _Level.FULL
 
     def left_bytes(self, percent: int) -> int:
         """Return by how much the state can grow until a voter uses `percent` of its limit."""
@@ -431,18 +448,20 @@ class Memory:
             return ErrorCode.FULL, self.refusal
         worst = min(self._uses, key=lambda use: use.limit * percent // 100 - use.used)
         limit = self.smallest_limit
-        # What a node uses without any data, but at most three quarters of its limit.
+        # Estimate the usage of a node without data: a fixed part, and caches that grow with its
+        # limit. Assume at most three quarters of the limit.
         empty_bytes = min(_EMPTY_BYTES + limit // _EMPTY_DIVISOR, limit * 3 // 4)
         room_if_empty = limit * percent // 100 - empty_bytes
         needed_mb = -(-needed_bytes // _MB)  # rounded up
         text = f"the request needs about {needed_mb} MB of memory"
+        # That estimate may be too high, so also compare with the room that is really left.
         if needed_bytes > max(room_if_empty, self.left_bytes(percent)):
             return ErrorCode.TOO_LARGE, (
                 f"{text}, which a node with a limit of {limit // _MB} MB never has free: send "
                 "fewer messages at once or to fewer subscribers, or restart the nodes with a "
                 "higher --memory"
             )
-        if self.refusal:
+        if self.refusal:  # this text is set while a resource is FULL, for requests of any size
             return ErrorCode.FULL, self.refusal
         return ErrorCode.FULL, (
             f"memory is full for this size ({worst.text}): {text}; send less at once, {_ADVICE}"
@@ -456,9 +475,10 @@ class Memory:
         `pending_bytes` is the estimate for the requests that are not measured yet. Even a full node
         may use as much as its reserve, because it gets the memory back once the parcel is sent.
         """
+        # The room of the tightest voter, until it reaches the level FULL.
         left_bytes = self.left_bytes(self.full_percent) - pending_bytes
         reserve_bytes = self.smallest_limit * self._config.reserve_percent // 100
-        return max(left_bytes, reserve_bytes) // _PACK_FACTOR
+        return max(left_bytes, reserve_bytes) // _MEMORY_PER_PARCEL_BYTE
 
     def room(self) -> Room:
         """Measure, and return the room that every voter has for moves, in bytes.
@@ -466,10 +486,11 @@ class Memory:
         `parcel` is the largest parcel to send. `memory` and `disk` limit what may be received.
         """
         self.measure()
+        # A move may fill a voter only to a percentage of its limit, a little below the level SHORT.
         return Room(
             parcel=self.parcel_bytes(),
-            memory=max(self.left_bytes(self._move_percent), 0),
-            disk=max(self._disk_room, 0),
+            memory=max(self.left_bytes(self._move_fill_percent_max), 0),
+            disk=max(self._disk_parcel_bytes_max, 0),
         )
 
     # --- judging the measurements
@@ -478,9 +499,12 @@ class Memory:
         """Update the levels of memory and disks, and from them the refusal and the reserve."""
         self._judge_memory()
         self._judge_disks()
-        full = [gauge for gauge in (self._memory, self._disk) if gauge.level == _Level.FULL]
+        full = [
+            gauge for gauge in (self._memory_gauge, self._disk_gauge) if gauge.level == _Level.FULL
+        ]
         self.refusal = "; ".join([gauge.refusal for gauge in full])
         if full:
+            # Small writes get the smaller unused reserve. Its last bytes are only for keys.
             tightest = min(full, key=lambda gauge: gauge.reserve_bytes)
             self.reserve.free_bytes = tightest.reserve_bytes
             self.reserve.keys_only_bytes = tightest.keys_only_bytes
@@ -492,25 +516,26 @@ class Memory:
             return
         state = self._state
         config = self._config
-        gauge = self._memory
+        gauge = self._memory_gauge
 
         own_use = _Use(self._used, config.limit_bytes, state.address)
-        reported_uses = [own_use]  # these decide the level
-        expected_uses = [own_use]  # these decide how much room is left for requests
+        uses_for_level = [own_use]
+        uses_for_room = [own_use]  # for `left_bytes`, which must not overstate the room
         for address, report in self._reports.items():
             used = max(report.used, self._used)  # a voter that is behind will need as much
-            reported_uses.append(_Use(used, report.limit, address))
-            # A voter will grow as much as this node has grown since the voter's report.
+            uses_for_level.append(_Use(used, report.limit, address))
+            # For the room, also assume that the voter has grown like this node since its report.
             grown_bytes = self._used - self._own_used_at_report[address]
-            expected_uses.append(_Use(max(used, report.used + grown_bytes), report.limit, address))
+            uses_for_room.append(_Use(max(used, report.used + grown_bytes), report.limit, address))
 
         previous_level = gauge.level
-        worst = gauge.judge(reported_uses, leads=bool(state.serving_term))
+        is_leader = bool(state.serving_term)  # this affects only where the reserve ends
+        worst = gauge.judge(uses_for_level, leads=is_leader)
         self.percent = worst.percent
-        self._uses = expected_uses
-        again_percent = config.full_percent - config.margin_percent  # where the refusal ends
+        self._uses = uses_for_room
+        end_percent = config.full_percent - config.margin_percent  # the refusal ends below this
         gauge.refusal = (
-            f"memory is full ({worst.text}), and usage must fall below {again_percent} %: {_ADVICE}"
+            f"memory is full ({worst.text}), and usage must fall below {end_percent} %: {_ADVICE}"
         )
         # Keep the words "enqueues and puts" here and in disk_note. Worker pools look for them, and
         # then stop writing their history.
@@ -532,34 +557,36 @@ class Memory:
     def _judge_disks(self) -> None:
         """Set the disk level and its texts by the fullest disk, and log a change of level."""
         state = self._state
-        gauge = self._disk
-        known_disks = self._shared_disks()
+        gauge = self._disk_gauge
+        known_disks = self._known_disks()
         # Each disk is (free bytes, bytes needed for snapshots, nodes on it). If no disk is known,
         # assume one that needs nothing.
         disks = known_disks or {state.address: (0, 0, 1)}
-        # A disk is full when `needed` equals `free`, that is, at 50 % of their sum. Scale the limit
-        # so that this point is full_percent. The 1 keeps the limit above 0.
-        uses = [
-            _Use(needed, (needed + free) * 50 // self._config.full_percent + 1, address)
-            for address, (free, needed, _) in disks.items()
-        ]
+        # The gauge compares a usage with a limit, and says FULL from `full_percent` on. A disk
+        # should be FULL once `needed` reaches `free`, and so is 50 % of their sum. So the usage is
+        # `needed`, and the limit is chosen to fit. The 1 keeps the limit above 0.
+        uses = []
+        for address, (free, needed, _) in disks.items():
+            limit = (needed + free) * 50 // self._config.full_percent + 1
+            uses.append(_Use(needed, limit, address))
 
         # Find the largest parcel that every disk can receive.
         if state.disk_full:
-            self._disk_room = 0
+            self._disk_parcel_bytes_max = 0
         elif not known_disks:
-            self._disk_room = UNLIMITED_BYTES
+            self._disk_parcel_bytes_max = UNLIMITED_BYTES
         else:
             # Each copy of a parcel takes free space, and as much again is needed for a snapshot.
             parcel_sizes = []
             for use in uses:
                 _, _, nodes = disks[use.address]
-                left_bytes = use.limit * self._move_percent // 100 - use.used
+                left_bytes = use.limit * self._move_fill_percent_max // 100 - use.used
                 parcel_sizes.append(left_bytes // (_DISK_COPIES * nodes))
-            self._disk_room = min(parcel_sizes)
+            self._disk_parcel_bytes_max = min(parcel_sizes)
 
         previous_level = gauge.level
-        address = gauge.judge(uses, leads=bool(state.serving_term)).address
+        is_leader = bool(state.serving_term)  # this affects only where the reserve ends
+        address = gauge.judge(uses, leads=is_leader).address
         text = short_disk_text(address, *disks[address])
         gauge.refusal = f"{text}: {SHORT_DISK_ADVICE}"
         state.disk_note = ""
@@ -578,10 +605,11 @@ class Memory:
                 level=_log_level(previous_level, gauge.level),
             )
 
-    def _shared_disks(self) -> dict[str, tuple[int, int, int]]:
-        """Return (free bytes, needed bytes, nodes) of each disk, by the address of a node on it.
+    def _known_disks(self) -> dict[str, tuple[int, int, int]]:
+        """Return a tuple for each known disk, by the address of a node on it.
 
-        Several nodes may share a disk. Their needs are added up.
+        The tuple has the free bytes, the bytes that the next snapshots of all nodes on that disk
+        need, and the number of these nodes.
         """
         own_disk = self._own_disk()
         own_needed = self._snapshots.footprint.needed_bytes
@@ -597,8 +625,8 @@ class Memory:
             else:  # an unknown disk counts as a separate one
                 first_address = address
             free, needed, nodes = disks.get(first_address, (0, 0, 0))
-            # A node that is writing a snapshot counts that file's space as still free, which the
-            # other nodes cannot know. So the highest figure is the right one.
+            # The space of a snapshot in progress is in `needed` already, so it must count as free.
+            # Only the node that writes the snapshot adds it back, so take the highest figure.
             free = max(free, report.free)
             # A voter that is behind will need as much as the leader.
             needed += max(report.needed, own_needed)

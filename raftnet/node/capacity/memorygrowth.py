@@ -20,7 +20,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from itertools import repeat
 from operator import itemgetter
-from struct import Struct, error, iter_unpack
+from struct import Struct, iter_unpack
+from struct import error as StructError
 
 from raftnet.errors import MalformedError
 from raftnet.machine.contents.itemmemory import (
@@ -55,8 +56,10 @@ from raftnet.wire.requests import REQUEST, REQUEST_HEAD_BYTES
 
 _RECORD_FACTOR = 8  # a record needs this many times its encoded size; so does a chunk
 _ITEM_BYTES = 16  # the bytes that a command needs for a message or a key, besides their own
-_SPARE_BYTES = 256  # an exchange may bring so much more: a name, a longer number
-_SLICE_COMMANDS = 2_000  # the commands counted in one turn of the loop, which takes about 5 ms
+_REPLY_FIELDS_BYTES = 3 * _ITEM_BYTES  # about what a reply has for a message, besides its body
+_TOLERANCE_BYTES = 256  # an exchange may bring so much more: a name, a longer number
+_COMMANDS_PER_CALL_MAX = 2_000  # counted in one turn of the loop, which takes about 5 ms
+_STORED_REPLY_BYTES = EVENT_BYTES  # a small reply is estimated like an event
 _RECEIPT_BYTES = 16
 _LENGTH_BYTES = 4  # each command of a request is preceded by its length
 _u32 = Struct(">I").unpack_from
@@ -74,22 +77,24 @@ class Growth:
     - `bytes`: the memory for the new messages, keys and queues.
     - `others`: the memory for leases, events, replies and sessions.
     - `brought` and `taken`: the bytes of users' data that the commands add, and that they remove.
+    - `_freed`: the memory that the removed data gives back.
+    - `largest`: the size of the largest command that adds data. Only small ones may use the reserve
+      of a full node.
 
     `links` is the number of links in flight. Each could add a subscriber to any queue, and any one
-    could give a queue a time to live. The estimate assumes that they do.
+    could give a queue a time to live. The estimate assumes that they do. `changes_links` tells the
+    caller that these commands add a link.
     """
 
     def __init__(self, executor: Executor, links: int = 0) -> None:
         self._executor = executor
-        self._offset = REQUEST_HEAD_BYTES  # of the next command that `add_request` will count
-        self._commands_in_turn = 0
-        self._counted_once: set[object] = set()  # see _if_new
+        self._offset = REQUEST_HEAD_BYTES  # where in the request `add_request` continues
+        self._commands_this_call = 0  # counted by the running `add_request`, which limits its work
+        self._counted_once: set[object] = set()  # the queues, indexes, leases and keys so far
         # ACKs and puts that are decoded only if `is_exchange` needs to know what they remove.
         self._undecoded_acks: list[bytes] = []
         self._undecoded_puts: list[bytes] = []
-        self._take_estimates: dict[
-            bytes, int
-        ] = {}  # the estimate of each dequeue or lease, by command
+        self._dequeue_estimates: dict[bytes, int] = {}  # of each dequeue or lease, by command
         # Messages for topics: (topic, priority, is special) -> (count, size, extra memory).
         self._published: dict[tuple[bytes, int, bool], tuple[int, int, int]] = {}
         self.links = links
@@ -98,37 +103,37 @@ class Growth:
         # The memory for the bodies of acknowledged and of new plain messages. Bodies may be paged
         # or shared, so these are kept apart (see net_bytes).
         self._acked_body_bytes = self._plain_body_bytes = 0
-        self.others = 0  # the memory for leases, histories, replies and sessions
+        self.others = 0  # the memory for leases, events, replies and sessions
         self.brought = self.taken = 0  # the bytes of users' data that the commands add, and remove
         self.largest = 0  # the size of the largest command that adds data
-        self.parcel_limit = 0  # the size limit of a PACK; 0: there is no PACK
+        self.parcel_limit = 0  # the most bytes to pack for a move to another shard; 0: no move
         self.targets: dict[bytes, Queue] = {}  # the queues that get messages
         self.zones: list[bytes] = []  # the time zones of the cron schedules that are set
 
     def is_exchange(self) -> bool:
-        """Return whether the commands remove about as much data as they bring."""
+        """Return whether the commands bring at most slightly more data than they remove."""
         # ACKs and some puts were set aside undecoded, for speed. Count now what they remove.
         while self._undecoded_acks:
             with suppress(MalformedError):
-                for _, delivery in queuecommands.decode_ack(self._undecoded_acks.pop()):
-                    self._end_lease(delivery)
+                receipts = queuecommands.decode_ack(self._undecoded_acks.pop())
+                for _, delivery_number in receipts:
+                    self._count_acknowledged(delivery_number)
         while self._undecoded_puts:
             command = self._undecoded_puts.pop()
             with suppress(MalformedError):
                 key, _, _, value = kvcommands.decode_kv_put(command)
                 self._replace(key, value, kvcommands.NO_CONDITION, len(command))
-        if not self.taken:
+        if not self.taken:  # the tolerance is only for commands that remove something
             return self.brought <= 0
-        return self.brought <= self.taken + _SPARE_BYTES
+        return self.brought <= self.taken + _TOLERANCE_BYTES
 
     @property
     def net_bytes(self) -> int:
-        """The memory that an exchange needs, minus the memory that it is certain to free.
-
-        An acknowledged body may be in a page file on disk, and then frees no memory. But the body
-        of a new plain message would be paged too. So acknowledged bodies offset only such bodies.
-        """
-        return self.bytes - self._freed - min(self._acked_body_bytes, self._plain_body_bytes)
+        """The memory for an exchange's new data, minus the memory that it is certain to free."""
+        # `_freed` excludes acknowledged bodies, because they may be on disk and free no memory. In
+        # that case the bodies of new plain messages go to disk too. So only these two cancel out.
+        cancelled_bytes = min(self._acked_body_bytes, self._plain_body_bytes)
+        return self.bytes - self._freed - cancelled_bytes
 
     def add_request(self, body: bytes) -> bool:
         """Count the commands of a REQUEST, and its session. Return whether all were counted.
@@ -143,21 +148,21 @@ class Growth:
                 self.others += SESSION_BYTES
             elif acknowledged + 1 < first_sequence:
                 # Earlier replies are not acknowledged yet, so the session stores one more.
-                self.others += EVENT_BYTES
+                self.others += _STORED_REPLY_BYTES
             try:
-                # Fast paths for a request whose commands are all of one kind.
+                # Fast paths for a request with only enqueues, only puts, or one repeated dequeue.
                 if count > 1 and (
-                    self._add_alike(body)
+                    self._add_enqueues(body)
                     or self._add_puts(body, count)
                     or self._add_takes(body, count)
                 ):
                     return True
-            except (MalformedError, LookupError, error):
+            except (MalformedError, LookupError, StructError):
                 pass  # the other commands may still be valid
 
-        self._commands_in_turn = 0
+        self._commands_this_call = 0
         while offset + _LENGTH_BYTES < end:
-            if self._commands_in_turn >= _SLICE_COMMANDS:
+            if self._commands_this_call >= _COMMANDS_PER_CALL_MAX:  # `add` raises this count
                 self._offset = offset
                 return False
             start = offset + _LENGTH_BYTES
@@ -175,69 +180,73 @@ class Growth:
         A transaction counts as its operations. One that is nested in another is never executed.
         """
         data_before = self.brought, self.taken
-        acks_before = len(self._undecoded_acks)
-        self._commands_in_turn += 1
+        acks_before = len(self._undecoded_acks)  # ACKs wait there for `is_exchange` to count them
+        self._commands_this_call += 1  # `add_request` pauses when this number is high
         try:
             if command[0] in LISTS:  # a transaction, which decodes to (conditions, operations)
                 operations = transactions.decode_list(command)[1]
             else:
                 operations = [command]
-            # A longer transaction is refused, and needs no memory.
+            # A transaction with too many operations is refused, and needs no memory.
             if len(operations) <= self._executor.config.execute_operations_max:
-                self._commands_in_turn += len(operations) - 1
+                self._commands_this_call += len(operations) - 1
                 for operation in operations:
                     _BY_OPERATION[operation[0]](self, operation)
-        except (MalformedError, LookupError, error):
+        except (MalformedError, LookupError, StructError):
             # The command will be refused, so it neither adds nor removes data.
             self.brought, self.taken = data_before
             del self._undecoded_acks[acks_before:]
 
-    def _add_alike(self, body: bytes) -> bool:
+    def _add_enqueues(self, request: bytes) -> bool:
         """Count a request in one step if all its commands are enqueues with the same head.
 
         A stream of messages sends such requests. For any other, count nothing and return False.
         """
-        start = REQUEST_HEAD_BYTES + _LENGTH_BYTES
-        if body[start] not in _ENQUEUES:
+        start = REQUEST_HEAD_BYTES + _LENGTH_BYTES  # skip the request's header and the first length
+        if request[start] not in _ENQUEUES:
             return False
-        total_size = len(body) - REQUEST_HEAD_BYTES
-        first_size = _LENGTH_BYTES + _u32(body, REQUEST_HEAD_BYTES)[0]
-        first_command = body[start : REQUEST_HEAD_BYTES + first_size]
-        head = _decode_head(first_command)
-        head_size = head[-1]
+        total_size = len(request) - REQUEST_HEAD_BYTES
+        first_size = _LENGTH_BYTES + _u32(request, REQUEST_HEAD_BYTES)[0]
+        first_command = request[start : REQUEST_HEAD_BYTES + first_size]
+        head_fields = _decode_head(first_command)
+        head_size = head_fields[-1]  # the last field is the size of the encoded head
 
         # The quick case: all commands have the size of the first, and begin with the same length
         # field and head. The struct format reads that prefix of each command, and skips the rest.
-        times = total_size // first_size
+        command_count = total_size // first_size
         prefix_size = _LENGTH_BYTES + head_size
         is_uniform = False
         if total_size % first_size == 0:
             layout = f"{prefix_size}s{first_size - prefix_size}x"
-            is_uniform = len({*iter_unpack(layout, body[REQUEST_HEAD_BYTES:])}) <= 1
+            distinct_prefixes = {*iter_unpack(layout, request[REQUEST_HEAD_BYTES:])}
+            is_uniform = len(distinct_prefixes) <= 1
         if not is_uniform:  # find each command, and compare its head with that of the first
-            ends = commands.ends_of(body, REQUEST_HEAD_BYTES)
+            ends = commands.ends_of(request, REQUEST_HEAD_BYTES)
             starts = [start] + [end + _LENGTH_BYTES for end in ends[:-1]]
-            if not all(map(body.startswith, repeat(first_command[:head_size]), starts)):
+            first_head = first_command[:head_size]
+            # This calls `request.startswith(first_head, offset)` for each offset in `starts`.
+            if not all(map(request.startswith, repeat(first_head), starts)):
                 return False
-            times = len(starts)
+            command_count = len(starts)
 
-        if times <= 1:
+        if command_count <= 1:
             return False
-        self._enqueue_alike(head, times, total_size - _LENGTH_BYTES * times)
+        self._enqueue_alike(head_fields, command_count, total_size - _LENGTH_BYTES * command_count)
         return True
 
     def _add_puts(self, body: bytes, count: int) -> bool:
         """Count a request in one step if all of its `count` commands are puts of keys.
 
-        For any other request, or one with very many puts, count nothing and return False.
+        For any other request, count nothing and return False. Do so too if there are more puts than
+        one turn of the event loop may count, because this method cannot pause.
         """
-        if body[REQUEST_HEAD_BYTES + _LENGTH_BYTES] != _PUT or count > _SLICE_COMMANDS:
+        if body[REQUEST_HEAD_BYTES + _LENGTH_BYTES] != _PUT or count > _COMMANDS_PER_CALL_MAX:
             return False
         puts = commands.split_commands(body, REQUEST_HEAD_BYTES)
         if len(puts) != count or set(map(itemgetter(0), puts)) != {_PUT}:
             return False
-        # For speed, the puts are not decoded. put[0] is the operation, put[1] the length of the
-        # key, and the key follows. The byte at _CONDITION_AT is 0 if the put has no condition.
+        # For speed, the puts are not decoded. put[0] is the operation, put[1] the key's length, and
+        # the key follows. The byte at _CONDITION_AT plus that length is 0 if there is no condition.
         conditional_keys = {put[2 : 2 + put[1]] for put in puts if put[_CONDITION_AT + put[1]]}
         # If a condition fails, the reply has the key's current value.
         current_items = map(self._executor.kv.by_key.get, conditional_keys)
@@ -246,8 +255,9 @@ class Growth:
         size = len(body) - REQUEST_HEAD_BYTES - _LENGTH_BYTES * count
         self.brought += size
         self.bytes += 2 * size + KEY_BYTES * count
-        self.largest = max(map(len, puts))
-        self._undecoded_puts = puts[::-1]  # `is_exchange` pops them from the end
+        self.largest = max(map(len, puts))  # the request has no other commands
+        # `is_exchange` may need the values that the puts replace. It pops the puts from the end.
+        self._undecoded_puts = puts[::-1]
         return True
 
     def _add_takes(self, body: bytes, count: int) -> bool:
@@ -265,7 +275,7 @@ class Growth:
             return False
         command = first_with_length[_LENGTH_BYTES:]
         self._take(command)  # counts it once, and stores that estimate
-        self.others += (count - 1) * self._take_estimates[command]
+        self.others += (count - 1) * self._dequeue_estimates[command]
         return True
 
     def _add_data(self, command: bytes, size: int, memory: int) -> None:
@@ -275,7 +285,7 @@ class Growth:
         if size:
             self.largest = max(self.largest, len(command))
 
-    def _if_new(self, key: object, memory: int) -> int:
+    def _only_once(self, key: object, memory: int) -> int:
         """Return `memory` at the first call with this key, and 0 at later calls.
 
         This counts a queue or an index only once, however many commands would create it.
@@ -285,11 +295,11 @@ class Growth:
         self._counted_once.add(key)
         return memory
 
-    def _count_queue(self, name: bytes) -> Queue:
+    def _get_or_count_queue(self, name: bytes) -> Queue:
         """Return a queue that a command writes to. If it is new, count it and return _EMPTY."""
         queue = self._executor.queues.by_name.get(name)
-        if queue is None:
-            self.bytes += self._if_new(name, QUEUE_BYTES + len(name))
+        if queue is None:  # several commands may name the new queue, but only one creates it
+            self.bytes += self._only_once(name, QUEUE_BYTES + len(name))
         return queue or _EMPTY
 
     # --- the estimates for each kind of operation (see _BY_KIND)
@@ -303,34 +313,37 @@ class Growth:
 
     def _enqueue_alike(self, head: _Head, times: int, size: int) -> None:
         """Count `times` enqueues with the same head, which have `size` bytes in all."""
-        name, count, priority, extra_per_message, has_dedup_ids, _ = head
-        count *= times
-        if count > size // _LENGTH_BYTES:  # each message has at least a length field
+        # `extra_per_message` is the memory beyond that of a plain message; 0 if they are plain.
+        name, messages, priority, extra_per_message, has_dedup_ids, _ = head
+        messages *= times
+        if messages > size // _LENGTH_BYTES:  # each message has at least a length field
             raise MalformedError("the count does not fit")
         if times == 1 and self._executor.queues.by_name.get(name, _EMPTY).subscribers:
-            # A topic's messages are summed up first, and `add_request` counts the sums. Otherwise
-            # the work would be the number of commands times the number of subscribers.
-            key = name, min(priority, self._executor.config.priorities), extra_per_message > 0
-            count_sum, size_sum, extra_sum = self._published.get(key, (0, 0, 0))
-            extra_sum += count * extra_per_message
-            self._published[key] = count_sum + count, size_sum + size, extra_sum
+            # The target is a topic, which copies each message to its subscribers. Visiting them for
+            # each command would be slow. So sum up such enqueues, and `add_request` visits them
+            # once for each sum. With `times` above 1, the enqueues are summed up already.
+            is_special = extra_per_message > 0
+            key = name, min(priority, self._executor.config.priorities), is_special
+            message_sum, size_sum, extra_sum = self._published.get(key, (0, 0, 0))
+            extra_sum += messages * extra_per_message
+            self._published[key] = message_sum + messages, size_sum + size, extra_sum
         else:
-            self._deliver(name, count, size, priority, extra_per_message)
+            self._deliver(name, messages, size, priority, extra_per_message)
         if has_dedup_ids:  # the queue stores each deduplication id, in an index of its own
-            self.bytes += count * KEY_BYTES + self._if_new((name, "ids"), INDEX_BYTES)
-        if size > self.largest * times:  # the average enqueue is the largest command so far
+            self.bytes += messages * KEY_BYTES + self._only_once((name, "ids"), INDEX_BYTES)
+        if size > self.largest * times:  # the single sizes are unknown, so use their average
             self.largest = size // times
 
     def _deliver(
         self, name: bytes, count: int, size: int, priority: int, extra_per_message: int
     ) -> None:
-        """Count `count` messages for a queue, or for each subscriber of a topic.
+        """Count an enqueue to the queue `name`, or to each subscriber if `name` is a topic.
 
-        The messages have `size` bytes in all. Each needs `extra_per_message` bytes more than a
-        plain message.
+        There are `count` messages with `size` bytes in all. Each needs `extra_per_message` bytes
+        more than a plain message.
         """
         config = self._executor.config
-        queue = self._executor.queues.by_name.get(name) or self._count_queue(name)
+        queue = self._executor.queues.by_name.get(name) or self._get_or_count_queue(name)
         subscribers = queue.subscribers
         links = self.links
         if links:
@@ -340,9 +353,9 @@ class Growth:
         if subscribers or links:
             # Subscribers share a large body, but each has its own copy of a small one.
             bytes_per_queue = min(size, count * SHARED_BYTES_MIN) + count * PLAIN_BYTES
-            self.bytes += size
-        elif not extra_per_message:  # plain messages, which acknowledged ones can make room for
-            self._plain_body_bytes += 2 * size
+            self.bytes += size  # the shared bodies
+        elif not extra_per_message:
+            self._plain_body_bytes += 2 * size  # for `net_bytes`: in the queue and in the log
         self.bytes += size  # the copy in the log
         if links:  # each link may be one more subscriber, with a new queue
             extra_bytes = count * (extra_per_message or SPECIAL_BYTES)
@@ -350,43 +363,47 @@ class Growth:
 
         for target in subscribers or (name,):
             if subscribers:
-                queue = self._count_queue(target)
+                queue = self._get_or_count_queue(target)
             settings = queue.settings
             extra = extra_per_message
             if not extra and (links or (settings is not None and settings.ttl_ms)):
                 extra = SPECIAL_BYTES  # the queue's time to live makes the messages special
             self.brought += size
             self.bytes += bytes_per_queue + count * extra
-            if extra and queue.by_id is None:  # its first special message creates that index
-                self.bytes += self._if_new((target, "index"), INDEX_BYTES)
-            if priority and priority not in (queue.levels or ()):  # a new priority in this queue
-                self.bytes += self._if_new((target, priority), INDEX_BYTES)
+            # A queue's first special message creates an index, and so does each new priority.
+            if extra and queue.by_id is None:
+                self.bytes += self._only_once((target, "index"), INDEX_BYTES)
+            if priority and priority not in (queue.levels or ()):
+                self.bytes += self._only_once((target, priority), INDEX_BYTES)
             if settings is not None and settings.overflow:
-                # A full queue makes room by turning old messages into dead letters. The config
-                # limits their number, and so do the messages that are neither leased nor delayed.
+                # A full queue makes room by turning old messages into dead letters: at most one per
+                # new message, one per `overflow_extra_bytes` added, and `overflow_extra_max` more.
                 evicted = count + size // config.overflow_extra_bytes + config.overflow_extra_max
+                # Leased and delayed messages are never evicted.
                 evicted = min(evicted, queue.ready() + queue.behind() + count)
                 self.bytes += evicted * (SPECIAL_BYTES + EVENT_BYTES)
-                self._count_queue(self._executor.deliveries.dead_letters_of(target, queue))
+                self._get_or_count_queue(self._executor.deliveries.dead_letters_of(target, queue))
             if queue.waiters:  # waiting consumers get the messages at once
+                # Assume that each consumer asks for as many messages as the first one.
                 awaited = len(queue.waiters) * queue.first_waiter().count
                 if subscribers:
                     self.bytes += size  # each subscriber's reply has its own copy
                 self.others += size + min(count, awaited) * LEASE_BYTES
-            self.targets[target] = queue
+            self.targets[target] = queue  # the reserve of a full node checks their sizes
 
     def _tick(self, command: bytes) -> None:
         """Count the message that a schedule enqueues."""
         tick = schedules.decode_tick(command)
         schedule = self._executor.schedules.by_key[tick.queue, tick.name]
         if tick.next_s:  # 0 in a schedule's first TICK, which only plans the next one
+            # Estimate generously: twice the message's size, and as a special message in a group.
             size = 2 * len(schedule.message) + _ITEM_BYTES
             extra_bytes = SPECIAL_BYTES + GROUP_BYTES + len(schedule.group)
-            self._deliver(tick.queue, 1, size, schedule.priority, extra_bytes)
+            self._deliver(tick.queue, 1, size, schedule.priority, extra_bytes)  # as one enqueue
 
     def _take(self, command: bytes) -> None:
         """Count a dequeue or lease: the messages in its reply, their leases, and its wait."""
-        earlier_estimate = self._take_estimates.get(command)
+        earlier_estimate = self._dequeue_estimates.get(command)
         if earlier_estimate is not None:
             self.others += earlier_estimate
             return
@@ -398,8 +415,8 @@ class Growth:
         (requested,) = _u32(command, offset)
         count = min(requested, held, self._executor.config.dequeue_count_max)
         if count:
-            # The average body, over ready and all other messages, plus the fields around it.
-            bytes_per_message = (queue.size_bytes + queue.away_bytes) // held + 3 * _ITEM_BYTES
+            body_bytes = queue.size_bytes + queue.away_bytes  # of ready messages, and of all others
+            bytes_per_message = body_bytes // held + _REPLY_FIELDS_BYTES
             self.others += min(count * bytes_per_message, self._executor.result_bytes_max)
         if row.leases:
             self.others += count * LEASE_BYTES
@@ -407,11 +424,11 @@ class Growth:
                 self.others += INDEX_BYTES
         if row.waits and not queue.ready():
             self.others += WAIT_BYTES
-        self._take_estimates[command] = self.others - others_before
+        self._dequeue_estimates[command] = self.others - others_before
 
     def _read(self, command: bytes) -> None:
         """Count a read, whose reply may have the maximum size."""
-        self.others += self._if_new("reply", self._executor.result_bytes_max)
+        self.others += self._only_once("reply", self._executor.result_bytes_max)
 
     def _pack(self, command: bytes) -> None:
         """Count a PACK, which collects data for another shard, and record its size limit."""
@@ -421,11 +438,13 @@ class Growth:
     def _give_back(self, command: bytes) -> None:
         """Count a command that ends leases without acknowledging them, such as a NACK.
 
-        Each message gets an event, and may become the first letter of a new dead-letter queue.
+        Each message gets an event, and may become a dead letter. For those, the estimate has one
+        new queue with its indexes per request. It goes to `others`, because no data is added.
         """
         receipts = len(command) // _RECEIPT_BYTES
         self.others += receipts * EVENT_BYTES
-        self.others += self._if_new("dead letters", QUEUE_BYTES + 2 * INDEX_BYTES)
+        dead_letter_queue_bytes = QUEUE_BYTES + 2 * INDEX_BYTES
+        self.others += self._only_once(key="dead letters", memory=dead_letter_queue_bytes)
 
     def _resume(self, command: bytes) -> None:
         """Count a SETTLE. Each receipt may add an event, or resume a lease that has ended."""
@@ -444,8 +463,10 @@ class Growth:
         (requested,) = _u32(command, offset)
         count = min(requested, queue.ready(), self._executor.config.redrive_count_max)
         self.taken += count
+        # Allow each message the memory of a special message, an event and a key. The other queue
+        # may be new, and may need an index for its special messages.
         memory = count * (SPECIAL_BYTES + EVENT_BYTES + KEY_BYTES) + QUEUE_BYTES + INDEX_BYTES
-        self._add_data(b"", size=count, memory=memory)
+        self._add_data(command=b"", size=count, memory=memory)  # b"" leaves `largest` unchanged
 
     def _promote(self, command: bytes) -> None:
         """Count a command that makes delayed messages ready now."""
@@ -456,28 +477,31 @@ class Growth:
         """Set an ACK aside. It needs no memory, and only `is_exchange` asks what it frees."""
         self._undecoded_acks.append(command)
 
-    def _end_lease(self, delivery: int) -> bool:
+    def _count_acknowledged(self, delivery: int) -> bool:
         """Count an acknowledged message as freed, with the memory that it had before its lease.
 
         Return whether the message is a job whose result is stored. Return False if the lease is
         unknown or already counted.
         """
         lease = self._executor.leases.by_delivery.get(delivery)
-        if lease is None or not self._if_new(delivery, 1):  # 0: it was counted before
+        if lease is None or delivery in self._counted_once:
             return False
+        self._counted_once.add(delivery)
         message = lease.message
         self.taken += len(message.body) + _ITEM_BYTES
-        # Count the body as its enqueue was counted: twice, and with the name of its queue.
+        # The body may be on disk, so it is kept out of `_freed` (see `net_bytes`). Count it as its
+        # enqueue was counted: twice, and with the name of its queue.
         self._acked_body_bytes += 2 * (len(message.body) + len(lease.queue) + _ITEM_BYTES)
         self._freed += PLAIN_BYTES
-        if message.tags or message.events:  # it was special before its lease too
+        # A group, a job's settings (both in `tags`) or a history made it special before its lease.
+        if message.tags or message.events:
             self._freed += SPECIAL_BYTES
         return bool(message.keep_ms)  # how long the job's result is stored
 
     def _store(self, command: bytes) -> None:
         """Count an acknowledgement that stores the result of a job."""
         (_, delivery), result, _ = jobs.decode_ack_with(command)
-        if self._end_lease(delivery):  # the lease exists, and its job keeps a result
+        if self._count_acknowledged(delivery):  # the lease exists, and its job keeps a result
             self._add_data(command, len(result), 2 * len(result) + EVENT_BYTES)
 
     def _get(self, command: bytes) -> None:
@@ -493,52 +517,55 @@ class Growth:
         self._replace(key, value, condition, len(command))
 
     def _replace(
-        self, key: bytes, value: bytes, condition: kvcommands.Condition, size: int
+        self, key: bytes, value: bytes, condition: kvcommands.Condition, command_size: int
     ) -> None:
-        """Count the memory that a put of `size` bytes frees if its key exists.
+        """Count the memory that a put frees if its key exists. `condition` is that of the put.
 
         The put was counted as a new key. Replacing a value needs memory only as far as the value
         grows, so the rest of that estimate counts as freed.
         """
-        old_size = self._remove(key, condition)
-        if old_size is not None:
-            self._freed += 2 * size + KEY_BYTES - 2 * max(0, len(value) - old_size)
+        old_value_size = self._count_removed_value(key, condition)
+        if old_value_size is not None:
+            self._freed += 2 * command_size + KEY_BYTES - 2 * max(0, len(value) - old_value_size)
 
     def _delete(self, command: bytes) -> None:
-        self._remove(*kvcommands.decode_kv_delete(command))
+        self._count_removed_value(*kvcommands.decode_kv_delete(command))
 
-    def _remove(self, key: bytes, condition: kvcommands.Condition) -> int | None:
+    def _count_removed_value(self, key: bytes, condition: kvcommands.Condition) -> int | None:
         """Count the current value of a key as removed, and return its size.
 
         Return None if the key does not exist or is already counted.
         """
         item = self._executor.kv.by_key.get(key)
-        if item is None or not self._if_new((key, "key"), 1):
+        if item is None or not self._only_once((key, "key"), 1):
             return None
         self.taken += len(key) + len(item.value) + _ITEM_BYTES
         if condition.kind:  # there is a condition; if it fails, the reply has the value
             self.others += len(item.value)
         return len(item.value)
 
-    def _plan(self, command: bytes) -> None:
+    def _schedule(self, command: bytes) -> None:
         """Count a command that sets a schedule, or deletes it if the rule is empty."""
         new = schedules.decode_schedule(command)
         old = self._executor.schedules.by_key.get((new.queue, new.name))
         if new.rule:
-            self._add_data(command, len(new.message) + _ITEM_BYTES, 2 * len(command) + RECORD_BYTES)
-            if not new.rule.startswith(b"every "):  # a cron rule, which needs its time zone
-                self.zones.append(new.zone)
-        if old is not None:
+            data_size = len(new.message) + _ITEM_BYTES
+            self._add_data(command, data_size, memory=2 * len(command) + RECORD_BYTES)
+            if not new.rule.startswith(b"every "):  # a cron rule
+                self.zones.append(new.zone)  # Admission checks that the leader knows this zone
+        if old is not None:  # take back about what was counted for the old schedule
             self.taken += len(old.message) + _ITEM_BYTES
             self._freed += 2 * len(old.message) + RECORD_BYTES
 
-    def _link(self, command: bytes) -> None:
+    def _subscribe(self, command: bytes) -> None:
         """Count a new subscription. Unsubscribing needs no memory."""
-        name, topic, subscribed = topics.decode_subscribe(command)
-        if not subscribed:
+        subscriber, topic, is_subscribing = topics.decode_subscribe(command)
+        if not is_subscribing:
             return
-        if name not in self._count_queue(topic).subscribers:
-            self._add_data(command, len(command), 2 * len(command) + KEY_BYTES)
+        topic_queue = self._get_or_count_queue(topic)  # a topic is stored as a queue
+        if subscriber not in topic_queue.subscribers:
+            # The subscription is estimated like a new key.
+            self._add_data(command, size=len(command), memory=2 * len(command) + KEY_BYTES)
         self.links += 1
         self.changes_links = True
 
@@ -546,10 +573,12 @@ class Growth:
         """Count a queue's new settings. They count as added data only if they create the queue."""
         name, _ = take_name(command)
         data_size = 0
-        if self._count_queue(name) is _EMPTY:
+        is_new_queue = self._get_or_count_queue(name) is _EMPTY
+        if is_new_queue:
             data_size = len(command)
-        self._add_data(command, data_size, 2 * len(command) + KEY_BYTES)
-        self.links = self.links or 1  # the queue may get a time to live
+        self._add_data(command, data_size, memory=2 * len(command) + KEY_BYTES)  # like a new key
+        # Settings add no subscriber. One link suffices to assume a time to live for any queue.
+        self.links = self.links or 1
         self.changes_links = True
 
     def _record(self, command: bytes) -> None:
@@ -572,8 +601,9 @@ def _decode_head(command: bytes) -> _Head:
     if command[0] == _SEND:  # it has two more fields before its options
         group, offset = take_text(command, offset)
         if group:
-            extra_per_message = GROUP_BYTES + 2 * len(group)
-        # The next 8 bytes say how long a job's result is kept. Unless 0, each job gets a key.
+            extra_per_message = GROUP_BYTES + 2 * len(group)  # allow for two copies of the name
+        # The next 8 bytes say how long to keep the result of processing each message. Unless they
+        # are 0, that result gets a key, whose name includes the queue's name.
         if any(command[offset : offset + 8]):
             extra_per_message += KEY_BYTES + len(name)
         offset += 8
@@ -606,8 +636,8 @@ _BY_KIND: dict[Memory, Callable[[Growth, bytes], None]] = {
     Memory.STORES: Growth._store,
     Memory.PUTS: Growth._put,
     Memory.DELETES: Growth._delete,
-    Memory.PLANS: Growth._plan,
-    Memory.LINKS: Growth._link,
+    Memory.PLANS: Growth._schedule,
+    Memory.LINKS: Growth._subscribe,
     Memory.CONFIGURES: Growth._configure,
     Memory.RECORDS: Growth._record,
     Memory.PACKS: Growth._pack,
