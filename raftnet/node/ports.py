@@ -50,18 +50,22 @@ class Disk(Protocol):
     """The data directory, and the process that makes snapshots of it."""
 
     def write(self, jobs: list[Job]) -> int:
-        """Do these numbered disk jobs, such as appending log entries, after all earlier ones.
+        """Do Raft's disk jobs, such as appending log entries, after all earlier ones.
 
-        Return the number of the last job if they are already durable, or 0 if `Replica.durable`
-        will report that later. If the write takes long, another thread may take over the event loop
-        and finish the current turn. The result is then LOST.
+        Raft has numbered the jobs. Return one of:
+
+        - The number of the last job, if the jobs are durable already.
+        - 0, if the disk will tell the node later, by calling `Replica.durable`.
+        - The constant LOST, if the write took so long that another thread has taken over the event
+          loop. The jobs are not lost, but the caller must leave the turn to that thread.
         """
 
     def make_snapshot(self, order: SnapshotOrder, capture: Capture | None) -> None:
-        """Start making a snapshot in another process.
+        """Start making a snapshot in another process. `order` names its file and its last entry.
 
-        With `capture`, that process is forked from this one before the call returns. Otherwise a
-        new process replays the files. `Snapshots.made` or `Snapshots.failed` reports the outcome.
+        `capture` reads the state in this process's memory, so that process is forked from this one
+        before the call returns. Without `capture`, a new process rebuilds the state from the files.
+        `Snapshots.made` or `Snapshots.failed` reports the outcome.
         """
 
     def hurry(self) -> None:

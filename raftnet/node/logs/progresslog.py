@@ -18,7 +18,9 @@ _DESCRIBED_BYTES_MAX = 4096  # a larger entry is not decoded
 _TEXT_MAX = 100  # characters in an entry's summary
 _NEVER_MS = 1 << 62
 _SILENT_MS = 2_000  # a member that is silent this long is logged
-_ELECTIONS = 4  # election timeouts; without a leader, nodes send only when they start an election
+# A voter counts as reachable for this many election timeouts after it was heard. It is more than
+# one, because without a leader, nodes send only when they start an election.
+_REACHABLE_TIMEOUT_FACTOR = 4
 # The commands that a summary leaves out.
 _NO_COMMANDS = frozenset((Operation.CLOSE.name.lower(),))
 # The count of a single dequeue is omitted, to keep the line short.
@@ -110,10 +112,10 @@ def count_answering(state: NodeState, timeouts: int = 1) -> int:
     return count
 
 
-def reachable_text(state: NodeState, timeouts: int = _ELECTIONS) -> str:
+def reachable_text(state: NodeState, timeouts: int = _REACHABLE_TIMEOUT_FACTOR) -> str:
     """Return a text such as "1 of 3 nodes is reachable".
 
-    A voter is reachable if it was heard within `timeouts` election timeouts.
+    A voter is reachable if it has been silent for less than `timeouts` times the election timeout.
     """
     membership = _raft(state).membership
     count = count_answering(state, timeouts)
@@ -172,11 +174,12 @@ def heartbeat_text(state: NodeState) -> str:
             f"heartbeats: {_rate(raft.heartbeat_ms)} to {count_nodes(len(others))}, "
             f"{answering} responding"
         )
-    silent_s = state.leaderless_ms / 1_000
+    silent_s = state.leaderless_ms / 1_000  # since any leader was last heard
     if raft.leader_id:
         return f"heartbeat from {state.leader_address} {silent_s:.1f} s ago"
+    reachable = count_answering(state, _REACHABLE_TIMEOUT_FACTOR)
     return (
-        f"no leader for {silent_s:.0f} s: {count_answering(state, _ELECTIONS)} of "
+        f"no leader for {silent_s:.0f} s: {reachable} of "
         f"{len(raft.membership.voters)} reachable, {raft.membership.quorum} needed"
     )
 

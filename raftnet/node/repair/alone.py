@@ -54,35 +54,39 @@ def repair_alone(
             disk, config, whole=True, pager=pager, pages=pages, lost=store.damaged_pages
         )
         machine = rebuilt.machine
-        lost = losses.remove(machine)  # the messages and replies that still have placeholders
-        if lost:
+        # Take the messages and replies that still have placeholders out of the machine.
+        lost_items = losses.remove(machine)
+        if lost_items:
             raise StorageError(
-                f"{error}; no other node has this data. To give up {lost} and save the rest, start "
-                f"with a new data directory and --restore {disk.directory} --accept-loss"
+                f"{error}; no other node has this data. To give up {lost_items} and save the rest, "
+                f"start with a new data directory and --restore {disk.directory} --accept-loss"
             )
         # Wait until the new pages are written, and then until their files have permanent names.
         pages.wait()
         pages.keep()
         pages.wait()
+        # Write the new snapshot under the name of a received one, so that the store can install it.
         extents: list[Extent] = []  # `encode_state` adds the pages that the snapshot refers to
-        order = SnapshotOrder(
+        description = SnapshotOrder(
             RECEIVED_NAME, rebuilt.index, rebuilt.term, machine.digest, store.cluster_id
         )
         Capture(
-            order,
+            description,
             rebuilt.membership_index,
             rebuilt.membership,
             encode_state(machine, extents=extents),
             (extent.place for extent in extents),
         ).write(disk)
     finally:
-        pages.stop()  # before the machine goes, or its pages would be freed
+        pages.stop()  # do this first: freeing the machine would otherwise free its pages on disk
 
-    # Install the new snapshot like one that was received from a leader.
-    store.perform([Job(0, None, [], install=SnapshotFile.open(disk, RECEIVED_NAME).meta)])
-    pages.clear_suspicion()
+    # Install the new snapshot, with a disk job that does nothing else.
+    new_meta = SnapshotFile.open(disk, RECEIVED_NAME).meta
+    store.perform([Job(number=0, hard_state=None, entries=[], install=new_meta)])
+    pages.clear_suspicion()  # the next start need not verify all pages
     store.close()
-    deque(dismantle(machine, config.snapshot.slice_messages), maxlen=0)  # run all steps
+    # Free the machine, which has reference cycles. `deque` runs the generator to its end.
+    deque(dismantle(machine, config.snapshot.slice_messages), maxlen=0)
     report(
         f"{error}; repaired {len(store.damaged_pages)} damaged page(s), and nothing was lost; "
         "check the disk"

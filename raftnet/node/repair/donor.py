@@ -25,6 +25,7 @@ from raftnet.wire.bodies import Bodies, Wanted, decode_bodies, encode_bodies_rep
 from raftnet.wire.frames import Kind
 
 _WAITING_MAX = 64  # requests that wait while another thread uses the machine; askers retry
+_NOT_BUILT = (0, 0)
 
 
 class Donor:
@@ -32,15 +33,18 @@ class Donor:
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
-        # The unanswered requests: client, request id, tag, and the wanted messages.
+        # The unanswered requests: client, request id, tag, and the wanted messages. The tag is the
+        # asking member's own number for the request, which the reply repeats.
         self.waiting: list[tuple[object, int, int, list[Wanted]]] = []
         self._second_machine: Machine | None = None
-        self._built_for = (0, 0)  # the index and the number of damaged pages at the last build
+        # What the second machine was last built for: (last log entry, number of damaged pages).
+        self._built_for = _NOT_BUILT
 
     def asked(self, client: object, request_id: int, body: bytes) -> None:
-        """Queue a BODIES request for `answer`, or refuse it."""
+        """Queue a BODIES request for `answer`, or refuse it. `body` is the frame's payload."""
         state = self._state
         try:
+            # `tag` is the asking member's own number for the request. The reply repeats it.
             tag, cluster_id, wanted = decode_bodies(body)
         except MalformedError as error:
             state.refuse(client, request_id, ErrorCode.BAD_REQUEST, str(error))
@@ -63,10 +67,11 @@ class Donor:
             self.waiting.append((client, request_id, tag, wanted))
 
     def answer(self) -> None:
-        """Answer the oldest request, unless another thread is using the machine."""
+        """Answer the oldest request, unless another thread is using the node's main machine."""
         state = self._state
         if state.machine.is_lent:
             return
+        # The asking member recognizes the reply by `tag`, its own number for the request.
         client, request_id, tag, wanted = self.waiting.pop(0)
         bodies = _look_up(state.machine, wanted, state.damage.pages)
         if self._second_machine is not None:
@@ -94,7 +99,7 @@ class Donor:
         self.forget()
         self._built_for = index, len(damaged)
         pager = state.new_pager()
-        losses = Losses(b"placeholder")
+        losses = Losses(b"placeholder")  # makes the placeholders, and tracks where they go
         pager.losses = losses
         loader = StateLoader(state.config.machine, state.config.wire, pager)
         machine = loader.loaded  # empty until the pieces are fed
@@ -102,8 +107,8 @@ class Donor:
             for piece in snapshot.pieces():
                 loader.feed(piece)
                 yield 0
-            # Read the intact pages where they are. None marks a damaged page, whose bodies become
-            # placeholders.
+            # `borrowed` gives read access to an intact page, which stays the main machine's. None
+            # marks a damaged page, whose bodies become placeholders.
             loader.adopt(
                 [None if place in damaged else borrowed(place) for place in snapshot.pages]
             )
@@ -115,9 +120,10 @@ class Donor:
                         machine.apply(entry)
                     except DamagedError:
                         return  # one more page is damaged; the repair will call this again
+                    # Packing queues for a move to another shard drops their placeholders. Once that
+                    # parcel is gone, the move may have been undone, and the queues may be back
+                    # without those messages. So give up.
                     if losses.packed and machine.shards.parcel is None:
-                        # Data for another shard was packed without the lost messages, and the move
-                        # was undone. The queues here lack those messages, so they are wrong.
                         return
                 yield 0
             self._second_machine = machine
@@ -130,7 +136,7 @@ class Donor:
         if self._second_machine is not None:
             self._free(self._second_machine)
         self._second_machine = None
-        self._built_for = (0, 0)
+        self._built_for = _NOT_BUILT
 
     def _free(self, machine: Machine) -> None:
         """Free a machine's memory in the background, by running all steps of `dismantle`."""

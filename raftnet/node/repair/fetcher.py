@@ -26,9 +26,9 @@ PART_BYTES = 256 * 1024
 POLL_MS = 20
 # Stands for the answer of a member whose release does not know BODIES.
 OLDER = Bodies(tag=0, applied_index=1 << 64, is_stalled=False, bodies=[])
-# The number of election timeouts after which a request counts as lost.
-_STATUS_TIMEOUTS = 2  # for a request that asks only for the member's state
-_DATA_TIMEOUTS = 10
+# A request counts as lost after this multiple of the election timeout.
+_STATUS_TIMEOUT_FACTOR = 2  # for a request that asks only for the member's state
+_DATA_TIMEOUT_FACTOR = 10
 _PART_TRIES = 3
 _DECODERS: dict[int, Callable[[bytes], Any]] = {
     Kind.BODIES_REPLY: decode_bodies_reply,
@@ -43,19 +43,19 @@ class Fetcher:
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
-        # The number of the last BODIES request, which its replies repeat. It starts at random.
-        self._tag = state.process
+        # The number of the last BODIES request, which its replies repeat.
+        self._tag = state.process  # a random number that identifies this process
         self._request = (0, b"")  # the kind and body of the frame in flight
-        self._waiting: list[str] = []  # the addresses that have not answered it yet
+        self._awaited_addresses: list[str] = []  # the addresses that have not answered it yet
         self._arrived: list[tuple[str, Any]] = []  # (address, decoded reply); None for a refusal
-        self._take_timeouts = _DATA_TIMEOUTS  # how long a member may need to take a snapshot
+        # The time that a member gets to take a snapshot, as a multiple of the election timeout.
+        self._take_timeout_factor = _DATA_TIMEOUT_FACTOR
 
     def answered(self, address: str, kind: int, body: bytes) -> bool:
-        """Record a frame from a member if it may answer the request in flight.
+        """Record a member's frame as a possible reply, and return whether the frame is consumed.
 
-        Return True if the caller need not handle the frame any further. A refusal is recorded as
-        None, but returns False: it may answer a request that another part of the node has sent.
-        Raises MalformedError.
+        A refusal is recorded as None. But it could belong to a request from another part of this
+        node, so it is not consumed. Raises MalformedError.
         """
         reply = None
         if kind in _DECODERS:
@@ -68,13 +68,13 @@ class Fetcher:
                 reply = OLDER  # the member's release is too old to know BODIES
             elif code not in _REFUSALS:
                 return False
-        if address in self._waiting:
+        if address in self._awaited_addresses:
             self._arrived.append((address, reply))
         return reply is not None
 
     def connected(self, address: str) -> None:
         """Repeat the request in flight on a new connection."""
-        if address in self._waiting:
+        if address in self._awaited_addresses:
             self._state.links.send_frame(address, *self._request)
 
     def _ask(
@@ -82,35 +82,37 @@ class Fetcher:
         addresses: Iterable[str],
         kind: Kind,
         body: bytes,
-        timeouts: int,
+        timeout_factor: int,
         fits: Callable[[Any], bool],
     ) -> Steps[dict[str, Any]]:
         """Send a request to each address, and return the replies that arrive in time, by address.
 
-        A refusal is returned as None. `timeouts` is the time limit, in election timeouts. `fits`
-        says whether a reply belongs to this request; other replies are ignored.
+        A refusal is returned as None. The time limit is `timeout_factor` times the election
+        timeout. `fits` says whether a reply belongs to this request; other replies are ignored.
         """
         state = self._state
         replies = {}
         assert state.raft is not None
         self._request = (kind, body)
-        self._waiting = list(addresses)
-        for address in self._waiting:
+        self._awaited_addresses = list(addresses)
+        for address in self._awaited_addresses:
             state.links.send_frame(address, kind, body)
         longest_timeout_ms = max(map(state.raft.timeout_of, state.raft.membership.voters))
-        end_ms = state.now_ms + timeouts * longest_timeout_ms
+        end_ms = state.now_ms + timeout_factor * longest_timeout_ms
         try:
-            # Stop early once every member has answered or is known to be down.
-            while state.now_ms < end_ms and not state.gone.issuperset(self._waiting):
+            while state.now_ms < end_ms:
+                # `state.gone` has the addresses of the members that are known to be down.
+                if all(address in state.gone for address in self._awaited_addresses):
+                    break  # no further reply can come
                 yield end_ms
                 arrived = self._arrived
                 self._arrived = []
                 for address, reply in arrived:
-                    if address in self._waiting and (reply is None or fits(reply)):
-                        self._waiting.remove(address)
+                    if address in self._awaited_addresses and (reply is None or fits(reply)):
+                        self._awaited_addresses.remove(address)
                         replies[address] = reply
         finally:
-            self._waiting = []
+            self._awaited_addresses = []
             self._arrived = []
         return replies
 
@@ -122,37 +124,41 @@ class Fetcher:
         """
         self._tag = (self._tag + 1) % (1 << 64)
         tag = self._tag
-        timeouts = _DATA_TIMEOUTS if wanted else _STATUS_TIMEOUTS
+        timeout_factor = _STATUS_TIMEOUT_FACTOR  # times the election timeout
+        if wanted:
+            timeout_factor = _DATA_TIMEOUT_FACTOR
         replies = yield from self._ask(
             addresses,
             Kind.BODIES,
             encode_bodies(tag, self._state.cluster_id, wanted),
-            timeouts,
+            timeout_factor,
             fits=lambda reply: reply is OLDER or (isinstance(reply, Bodies) and reply.tag == tag),
         )
+        # None stands for a refusal.
         return {address: reply for address, reply in replies.items() if reply is not None}
 
     def snapshot(self, address: str) -> Steps[None]:
-        """Download the member's snapshot. If that succeeds, it replaces this node's machine."""
+        """Download the member's snapshot. On success, it replaces this node's state machine."""
         state = self._state
         raft = state.raft
         assert raft is not None
         replies = yield from self._ask(
             [address],
             Kind.TAKE_SNAPSHOT,
-            snapshots.encode_take_snapshot(local=True),
-            self._take_timeouts,
+            snapshots.encode_take_snapshot(local=True),  # from that member, leader or not
+            self._take_timeout_factor,
             fits=lambda reply: isinstance(reply, snapshots.Taken),
         )
-        if not replies and address not in state.gone:
-            # The member is up, but did not finish in time. Allow more for its large state.
-            self._take_timeouts += _DATA_TIMEOUTS
+        is_down = address in state.gone
+        if not replies and not is_down:
+            # The member did not finish in time. Its state may be large, so wait longer next time.
+            self._take_timeout_factor += _DATA_TIMEOUT_FACTOR
         taken = replies.get(address)
         if taken is None or taken.index < state.machine.applied_index:
-            return
+            return  # there is no snapshot, or it is older than this node's state
 
         # Raft accepts the snapshot only if its last entry is committed here, so wait for that.
-        end_ms = state.now_ms + _DATA_TIMEOUTS * raft.election_timeout_ms
+        end_ms = state.now_ms + _DATA_TIMEOUT_FACTOR * raft.election_timeout_ms
         while raft.log.commit_index < taken.index and state.now_ms < end_ms:
             yield state.now_ms + POLL_MS
         snapshot_id = SnapshotId(taken.index, taken.term, taken.size, taken.checksum)
@@ -165,7 +171,8 @@ class Fetcher:
         try:
             while raft.incoming is incoming:  # until it is installed, or Raft abandons it
                 # Wait while the previous part is being written, or after the last one.
-                is_writing = bool(incoming.pieces or incoming.writing_job)
+                unwritten_parts = incoming.pieces
+                is_writing = bool(unwritten_parts or incoming.writing_job)
                 if is_writing or incoming.next_offset == taken.size:
                     yield state.now_ms + POLL_MS
                     continue
@@ -184,7 +191,7 @@ class Fetcher:
                 [address],
                 Kind.READ_SNAPSHOT,
                 snapshots.encode_read_snapshot(taken.index, offset, PART_BYTES),
-                _DATA_TIMEOUTS,
+                _DATA_TIMEOUT_FACTOR,
                 fits=lambda reply: (
                     isinstance(reply, snapshots.Part)
                     and (reply.index, reply.offset) == (taken.index, offset)
@@ -192,7 +199,10 @@ class Fetcher:
             )
             if replies:
                 part = replies[address]
-                if not part or part.size != taken.size:  # refused, or a different file
+                if part is None:  # `_ask` returns a refusal as None, without calling `fits`
+                    return b""
+                file_size = part.size
+                if file_size != taken.size:  # the member has a different snapshot now
                     return b""
                 return part.data[: taken.size - offset]
         return b""

@@ -60,7 +60,8 @@ class FileRepair:
         """
         state = self._state
         last = self._log.stable_index  # the last entry that is on disk
-        if state.store.is_log_damaged:  # read only the entries that are not in memory
+        if state.store.is_log_damaged:
+            # Read as little of a damaged file as possible. Raft sends the rest from memory.
             last = min(last, self._log.memory_from - 1)
         with suppress(*BAD_FILE_ERRORS):
             return state.store.read_entries(first, state.config.raft.append_bytes_max, last)

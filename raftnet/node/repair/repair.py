@@ -57,13 +57,15 @@ class Repair:
         self.fetcher = Fetcher(state)
         self._steps: Steps[None] | None = None  # the running repair
         self._machine: object = None  # the machine that `_steps` works on
-        # Whether this repair has read all pages. A start that found damage has already done so.
-        self._is_verified = bool(state.store.damaged_pages)
-        self._member_states: dict[str, Bodies] = {}  # the members' last answers, by address
-        self._next_hand_over_ms = 0  # when a stalled leader next tries to transfer its leadership
-        # Pages that were read again in vain. They are skipped, because a failing disk takes long
-        # for each try.
-        self._unreadable: set[Place] = set()
+        # Whether the current repair has searched all pages for more damage. If the store found
+        # damaged pages when the node started, it has done that search already.
+        self._has_checked_all_pages = bool(state.store.damaged_pages)
+        # By address, each member's last reply about how far it has applied and if it is stalled.
+        self._member_statuses: dict[str, Bodies] = {}
+        self._next_transfer_ms = 0  # when a stalled leader next tries to transfer its leadership
+        # Pages whose second read failed too. They are not read again, because a failing disk takes
+        # long for each try.
+        self._twice_failed_pages: set[Place] = set()
         self._has_unsaved_copies = False  # whether bodies were copied that no snapshot contains yet
 
     @property
@@ -77,8 +79,13 @@ class Repair:
         return self._state.pages
 
     def tick(self) -> None:
-        """Start or continue a repair. Raises DamagedError if only a restart can help."""
+        """Start or continue a repair. Raises DamagedError if only a restart can help.
+
+        A stalled leader also tries to transfer its leadership.
+        """
         state = self._state
+        # `pages` is None on a node without page files. `failures` has this process's failed reads,
+        # and `is_suspected` means that a child process has failed to read a page.
         if state.pages is not None and (
             state.pages.failures or state.damage.is_suspected or self._steps is not None
         ):
@@ -89,21 +96,22 @@ class Repair:
                     self._steps.close()
                 self._steps = self._run()
                 self._machine = state.machine
-            # The steps of a stall use the machine, so they pause while another thread has it.
-            if not (state.is_stalled and state.machine.is_lent):
+            # During a stall the repair uses the machine, so it must wait if another thread has it.
+            must_wait = state.is_stalled and state.machine.is_lent
+            if not must_wait:
                 due_ms = next(self._steps, None)
                 if due_ms is None:  # the repair has finished
                     self._steps = None
                     self._machine = None
                 else:
                     state.due_ms = min(state.due_ms, due_ms)
-            if state.is_stalled and state.leads and state.now_ms >= self._next_hand_over_ms:
-                self._hand_over()
+            if state.is_stalled and state.leads and state.now_ms >= self._next_transfer_ms:
+                self._transfer_leadership()
         if self.donor.waiting:
             self.donor.answer()
 
     def _note_failures(self) -> None:
-        """Record the pages whose reads have failed as damaged, and log the first one."""
+        """Record the pages whose reads have failed as damaged. Log only a repair's first page."""
         damage = self._state.damage
         failures = self._pages.failures
         while failures:
@@ -128,15 +136,17 @@ class Repair:
             is_snapshot_damaged = False
             if snapshot is not None:
                 is_snapshot_damaged = not damage.pages.keys().isdisjoint(snapshot.pages)
+            # `Snapshots` sends the snapshot in this field to nobody, and replaces it on request.
             damage.snapshot = snapshot if is_snapshot_damaged else None
             damage.wants_snapshot = False
 
             if self._pages.any_alive(damage.pages):  # a queue may still need a damaged page
                 yield from self._stall()
-            if not self._is_verified:
+            if not self._has_checked_all_pages:  # this is done once per repair
                 yield from self._verify()
 
-            # Start over if more damage is found, or if there is a new snapshot.
+            # Wait while neither the damage nor the snapshot changes. After a change, the outer loop
+            # starts over.
             while len(damage.pages) == damaged_count and state.store.snapshot == snapshot:
                 # A snapshot that is being written may refer to the damaged pages too.
                 if not is_snapshot_damaged and self._snapshots.is_idle:
@@ -149,7 +159,7 @@ class Repair:
         """Log the end of the repair, and forget the damage."""
         state = self._state
         damage = state.damage
-        self._pages.clear_suspicion()  # the next start need not verify all pages
+        self._pages.clear_suspicion()  # deletes the file that makes the next start verify all pages
         if damage.pages:
             state.actions.say(
                 "repaired",
@@ -158,9 +168,10 @@ class Repair:
                 level=WARNING,
             )
         damage.pages.clear()
-        damage.is_suspected = False
+        # Reset the flags for the next repair.
+        damage.is_suspected = False  # it was set if a child process had failed to read a page
         damage.wants_snapshot = False
-        self._is_verified = False
+        self._has_checked_all_pages = False
 
     def _verify(self) -> Steps[None]:
         """Read all pages, and record the damaged ones.
@@ -178,7 +189,7 @@ class Repair:
             while not done:
                 yield state.now_ms + POLL_MS
         self._note_failures()
-        self._is_verified = True
+        self._has_checked_all_pages = True
 
     def _stall(self) -> Steps[None]:
         """Stop applying entries, and look for good copies until no queue holds a damaged body."""
@@ -187,15 +198,18 @@ class Repair:
         pause_ms = _PAUSE_MS
         state.is_stalled = True
         self._raft.log.is_stalled = True
-        self._next_hand_over_ms = state.now_ms + self._raft.election_timeout_ms
+        # If the stall lasts this long, a leader tries to transfer its leadership.
+        self._next_transfer_ms = state.now_ms + self._raft.election_timeout_ms
         try:
-            yield 0  # `tick` continues only once no other thread uses the machine
+            # Pause. A stalled repair is resumed only while no other thread uses the machine.
+            yield 0
             state.machine.compactor.sweep = None  # abandon any running compaction of pages
             while True:
-                missing = yield from self._copy_bodies(address="")  # try this node's disk first
+                # Try this node first: a page may be cached, or its read error may be temporary.
+                missing = yield from self._copy_bodies(address="")
                 if not missing:
                     break
-                self._unreadable |= missing
+                self._twice_failed_pages |= missing
                 has_found_all = yield from self._ask_members(missing)
                 if has_found_all:
                     break
@@ -211,32 +225,32 @@ class Repair:
             state.is_stalled = False
             self._raft.log.is_stalled = False
             state.damage.is_stuck = False
-            self._member_states = {}
-            self._unreadable = set()
-            self._has_unsaved_copies = False
+            self._member_statuses = {}
+            self._twice_failed_pages = set()
+            self._has_unsaved_copies = False  # only `_report_stuck` needs it, during a stall
             self.donor.forget()
 
     def _report_stuck(self) -> Steps[None]:
-        """Report that no member supplies some bodies.
+        """Report, once, that the repair is *stuck*: no member supplies some bodies.
 
-        The bodies that were found are saved in a snapshot first, so that a restore from this node
-        loses only the rest.
+        A restore from this node should lose only those bodies. So first take a snapshot if other
+        bodies have been copied since the last one, or if the log or snapshot file is damaged too.
         """
         state = self._state
         damage = state.damage
         if self._has_unsaved_copies or state.store.damaged_files:
-            self.donor.forget()  # the donor's second machine depends on the current snapshot
-            # Ask for a new snapshot for one turn, and wait until it is made.
-            damage.snapshot = state.store.snapshot
+            self.donor.forget()  # the donor may be reading the snapshot that is to be replaced
+            damage.snapshot = state.store.snapshot  # the snapshot to replace
             damage.wants_snapshot = True
-            yield 0
+            yield 0  # `Snapshots` gets one turn to start the new snapshot
             damage.wants_snapshot = False
             while not self._snapshots.is_idle:
                 yield state.now_ms + POLL_MS
             # If the snapshot is still the same one, nothing was saved.
             self._has_unsaved_copies = damage.snapshot is state.store.snapshot
-            damage.snapshot = state.store.snapshot
-        if not damage.is_stuck and not self._has_unsaved_copies:
+            damage.snapshot = state.store.snapshot  # a new one still refers to damaged pages
+        is_reported = damage.is_stuck
+        if not is_reported and not self._has_unsaved_copies:
             damage.is_stuck = True
             state.actions.say("repair stuck", "%s", damage.note, level=ERROR)
 
@@ -252,13 +266,15 @@ class Repair:
             for member in log.membership.members
             if member.node_id != state.node_id
         )
-        if not addresses or not state.start.heals:  # it is alone, or may not copy from others
+        may_copy_from_members = state.start.heals
+        if not addresses or not may_copy_from_members:
             raise self._stop_error(missing)
         # A request for no bodies tells how far each member has applied, and whether it is stalled.
         member_states = yield from self.fetcher.bodies(addresses, wanted=[])
-        self._member_states = member_states
+        self._member_statuses = member_states
 
-        # If many pages are damaged, a whole snapshot is faster than single bodies.
+        # If many pages are damaged, a whole snapshot is faster than single bodies. A successful
+        # `_fetch_snapshot` never returns, because the repair then restarts with the new state.
         if len(missing) > max(_MANY_PAGES, len(self._pages.held()) // _MANY_PAGES_DIVISOR):
             yield from self._fetch_snapshot()
         for address, reply in member_states.items():
@@ -268,17 +284,19 @@ class Repair:
                     return True
 
         if not self._snapshots.is_idle:
-            return False
+            return False  # the rest depends on the current snapshot, which is being replaced
         if state.store.snapshot is None or not missing.issubset(state.store.snapshot.pages):
             # A page is newer than the snapshot, so a restart gets its bodies from the log.
             raise self._stop_error(missing)
         yield from self._fetch_snapshot()
 
-        # Prepare to supply bodies to the stalled member that is furthest ahead. Once that member is
-        # repaired, its snapshot repairs the rest.
+        # Other members may be stalled too, and need bodies from entries that this node has not
+        # applied. `look_ahead` replays the log into a second machine, to supply the member that is
+        # furthest ahead. Once that member is repaired, its snapshot repairs the rest.
         stalled_indexes = [
             reply.applied_index for reply in member_states.values() if reply.is_stalled
         ]
+        # Only entries that are committed and on this node's disk (`stable_index`) can be replayed.
         index = min(log.commit_index, log.stable_index, max(stalled_indexes, default=0))
         # `pinned_index` is set while a received snapshot is about to replace the current one.
         if index > state.machine.applied_index and not self._snapshots.receiver.pinned_index:
@@ -297,15 +315,15 @@ class Repair:
         if not self._snapshots.is_idle:
             return
         for address in self._snapshot_sources():
-            self._state.damage.is_stuck = False
-            self.donor.forget()  # the donor's second machine depends on the current snapshot
+            self._state.damage.is_stuck = False  # stop reporting that no member can help
+            self.donor.forget()  # the donor may be reading the snapshot that is to be replaced
             yield from self.fetcher.snapshot(address)
 
     def _snapshot_sources(self) -> list[str]:
         """Return the addresses of the members whose snapshot would repair this node."""
         return [
             address
-            for address, reply in self._member_states.items()
+            for address, reply in self._member_statuses.items()
             if not reply.is_stalled and reply.applied_index >= self._state.machine.applied_index
         ]
 
@@ -316,9 +334,9 @@ class Repair:
     def _copy_bodies(self, address: str) -> Steps[set[Place]]:
         """Replace the damaged bodies with copies from the member at `address`.
 
-        Return pages whose bodies are still missing, or an empty set if all were replaced. If
-        `address` is "", read the bodies on this node again: a page may be cached, or the error may
-        have passed.
+        Return some of the pages whose bodies are still missing, or an empty set if none is. If
+        `address` is "", read the bodies on this node again: a page may be cached, or its read error
+        may have been temporary.
         """
         state = self._state
         executor = state.machine.executor
@@ -339,10 +357,10 @@ class Repair:
                 replies = yield from self.fetcher.bodies([address], wanted)
                 reply = replies.get(address)
                 if reply is None or len(reply.bodies) != len(batch):
-                    return set(places)
+                    return set(places)  # give up on this member, and report only this batch
                 copies = reply.bodies
             else:
-                copies = read_intact(batch.values(), self._unreadable)
+                copies = read_intact(batch.values(), self._twice_failed_pages)
 
             for ((queue, _), body), place, copy in zip(batch.items(), places, copies, strict=True):
                 if len(copy) == len(body):  # a body that was not found is b""
@@ -351,7 +369,7 @@ class Repair:
                 else:
                     missing.add(place)
             yield 0
-            # Wait while pages cannot be written, or the copies would fill the memory.
+            # Wait while pages cannot be written. Otherwise the copies would fill the memory.
             while executor.pager.store is not None and executor.pager.store.failure is not None:
                 yield state.now_ms + 5 * POLL_MS
         return missing
@@ -383,13 +401,13 @@ class Repair:
                 yield {}
         yield batch
 
-    def _hand_over(self) -> None:
+    def _transfer_leadership(self) -> None:
         """Transfer leadership to a voter that is up to date and not stalled, if there is one."""
         state = self._state
         raft = self._raft
         for node_id, progress in raft.progress.items():
-            reply = self._member_states.get(state.address_of(node_id))
-            if reply and not reply.is_stalled and progress.match_index >= raft.log.commit_index:
+            status = self._member_statuses.get(state.address_of(node_id))
+            if status and not status.is_stalled and progress.match_index >= raft.log.commit_index:
                 with suppress(ChangeRefusedError):  # the member is a learner, or unreachable
                     raft.transfer(node_id)
                     state.actions.say(
@@ -397,5 +415,6 @@ class Repair:
                         "pages are damaged: transferring leadership to %s",
                         state.address_of(node_id),
                     )
-                    self._next_hand_over_ms = state.now_ms + 4 * raft.election_timeout_ms
+                    # If this node still leads after a few election timeouts, `tick` tries again.
+                    self._next_transfer_ms = state.now_ms + 4 * raft.election_timeout_ms
                     return
