@@ -29,7 +29,7 @@ Plan = tuple[int, int, Cursor]  # an item of Schedules.by_next: next_s, version,
 
 SLICE_S = 0.01  # the time limit per turn; reading a zone or planning a rare rule takes milliseconds
 _CHECKS_MAX = 100  # schedules that one call of `run` checks
-_ROUND_MS = 10_000  # the pause after all schedules have been checked
+_PAUSE_BETWEEN_ROUNDS_MS = 10_000  # the pause after all schedules have been checked
 _NAMED_MAX = 5  # schedules in the table for each problem
 _PART_BYTES_MAX = 55  # of each of the four texts in a row's name, which has at most 255 bytes
 
@@ -48,8 +48,9 @@ def tick_after(
 ) -> TickTime | Problem:
     """Return the schedule's first tick after the Unix time `after_s`, or why it has none.
 
-    `after_local_s` is the local time of the previous tick. It keeps a tick from running twice if
-    the zone's data has changed.
+    `calendar` supplies the time zones. `after_local_s` is the Unix time of the previous tick plus
+    the zone's UTC offset at that tick, or 0 if there is none. After an update of the zone's data,
+    that local time could come again, and the schedule must not tick for it twice.
     """
     parsed = rule_and_zone(schedule, calendar)
     if isinstance(parsed, Problem):
@@ -82,7 +83,7 @@ class ScheduleCheck:
         self._schedules: Schedules = state.machine.executor.schedules
         self._problems: dict[Plan, Problem] = {}
         self._last_checked = START  # a schedule's key
-        self._pause_end_ms = 0
+        self._pause_end_ms = 0  # when the next round over all schedules may begin
 
     def note(self, plan: Plan, problem: Problem) -> None:
         """Record the problem of a current plan, and log it if it is new."""
@@ -93,7 +94,11 @@ class ScheduleCheck:
             self._state.actions.say("schedule", _warning, schedule, problem, level=WARNING)
 
     def run(self, now_s: int) -> list[Table]:
-        """Check some more schedules, and return the table of the stuck ones, if any."""
+        """Check some more schedules, and return a list of at most one table for the statistics.
+
+        That table names the stuck schedules. `now_s` is the Unix time. The pause between rounds is
+        timed by `state.now_ms`, and the work of this call by the finer `_clock`.
+        """
         state = self._state
         schedules = self._schedules
         if state.now_ms >= self._pause_end_ms:
@@ -105,31 +110,36 @@ class ScheduleCheck:
                     break
             else:  # all schedules have been checked
                 self._last_checked = START
-                self._pause_end_ms = state.now_ms + _ROUND_MS
+                self._pause_end_ms = state.now_ms + _PAUSE_BETWEEN_ROUNDS_MS
+        # Keep only the problems of plans that are still current.
         self._problems = {
             plan: problem for plan, problem in self._problems.items() if planned(schedules, plan)
         }
         return self._tables(now_s)
 
     def _check(self, key: Cursor, now_s: int) -> None:
-        """Record or clear the problem of a schedule that is not due yet."""
+        """Record or clear the problem of a schedule that is not due. `key` is (queue, name)."""
         schedule = self._schedules.by_key[key]
         calendar = self._state.calendar
         if schedule.next_s <= now_s:
             return  # the ticker handles it
         plan = schedule.next_s, schedule.version, key
-        # Compute the next two ticks. A plan that is a little after the first is tolerated, because
-        # an earlier leader may have had another clock or other zone data. A plan that is not before
-        # the second skips a whole tick, so it is too far ahead.
-        outcome = tick_after(schedule, calendar, now_s + LATE_S)
-        if isinstance(outcome, TickTime) and outcome.unix_s < schedule.next_s:
-            outcome = tick_after(schedule, calendar, outcome.unix_s)  # the tick after the next
-            if isinstance(outcome, TickTime) and outcome.unix_s <= schedule.next_s:
-                outcome = Problem.TOO_FAR_AHEAD
-        if isinstance(outcome, Problem):
-            self.note(plan, outcome)
-        else:
-            self._problems.pop(plan, None)
+        # An earlier leader may have set `next_s` with another clock or other zone data. So be
+        # tolerant: ignore the next LATE_S seconds, and compute the two ticks after them. `next_s`
+        # is too far ahead only if it is at or after the second of these ticks.
+        first_tick = tick_after(schedule, calendar, now_s + LATE_S)
+        if isinstance(first_tick, Problem):
+            self.note(plan, first_tick)
+            return
+        if schedule.next_s > first_tick.unix_s:
+            second_tick = tick_after(schedule, calendar, first_tick.unix_s)
+            if isinstance(second_tick, Problem):
+                self.note(plan, second_tick)
+                return
+            if schedule.next_s >= second_tick.unix_s:
+                self.note(plan, Problem.TOO_FAR_AHEAD)
+                return
+        self._problems.pop(plan, None)
 
     def _tables(self, now_s: int) -> list[Table]:
         """Return a list with the table of the stuck schedules, or an empty list if none is."""
@@ -141,8 +151,8 @@ class ScheduleCheck:
             if next_s >= now_s - LATE_S:
                 break
             stuck[plan] = self._problems.get(plan, Problem.BUSY)
-        # DELAYS, such as a full queue, may end by themselves. Any other problem is reported even
-        # before the plan is late.
+        # The problems in the set DELAYS, such as a full queue, may end by themselves. Any other
+        # problem is reported even before the plan is late.
         for plan, problem in self._problems.items():
             if problem not in DELAYS:
                 stuck[plan] = problem
@@ -154,11 +164,11 @@ class ScheduleCheck:
         for problem, count in sorted(Counter(stuck.values()).items()):
             plans = (plan for plan in stuck if stuck[plan] is problem)
             for next_s, _, key in islice(plans, _NAMED_MAX):
-                seconds_from_now = 0
+                distance_s = 0  # how far the planned tick is overdue, or else how far it is ahead
                 if next_s:
-                    seconds_from_now = min(abs(next_s - now_s), 1 << 63)  # it must fit the column
+                    distance_s = min(abs(next_s - now_s), 1 << 63)  # it must fit the column
                 title = title_of(self._schedules.by_key[key])
-                rows.append((title.encode(), (problem, seconds_from_now, count)))
+                rows.append((title.encode(), (problem, distance_s, count)))
         return [Table(TABLE, COLUMNS, rows)]
 
 
@@ -177,7 +187,7 @@ def title_of(schedule: Schedule) -> str:
 
 
 def _short_text(part: bytes) -> str:
-    """Return one part of a title in printable form, cut after _PART_BYTES_MAX bytes."""
+    """Return a schedule's name, queue, rule or zone as printable text, cut if it is long."""
     text = describe_name(part)
     if len(text.encode()) <= _PART_BYTES_MAX:
         return text

@@ -63,15 +63,17 @@ class SkippedTicks:
         `schedule` is the state after the TICK, or None if the schedule was removed. A TICK can be
         refused, and then skips nothing. If it succeeded, `schedule.last_s` is the planned time.
         """
-        ticks, is_estimate = self._in_flight.pop(plan, (0, False))
+        # The count is only an estimate if the schedule was late by years.
+        skipped, is_estimate = self._in_flight.pop(plan, (0, False))
         planned_s, _, key = plan
-        if ticks and schedule is not None and schedule.last_s == planned_s:
+        if skipped and schedule is not None and schedule.last_s == planned_s:
             old = self._skips.get(key, _Skips())
             self._skips[key] = _Skips(
-                old.ticks + ticks, old.is_estimate or is_estimate, self._state.now_ms
+                old.ticks + skipped, old.is_estimate or is_estimate, self._state.now_ms
             )
+            # The arguments are the kind of log line, a function that formats it, and its values.
             self._state.actions.say(
-                "skipped ticks", _warning, schedule, ticks, is_estimate, level=WARNING
+                "skipped ticks", _format_warning, schedule, skipped, is_estimate, level=WARNING
             )
 
     def tables(self) -> list[Table]:
@@ -95,7 +97,7 @@ class SkippedTicks:
         return [Table(SKIPPED_TABLE, SKIPPED_COLUMNS, rows)]
 
 
-def _warning(schedule: Schedule, ticks: int, is_estimate: bool) -> str:
+def _format_warning(schedule: Schedule, ticks: int, is_estimate: bool) -> str:
     return (
         f"{skipped_text(title_of(schedule), ticks, is_estimate)} because it was late; only the "
         f"oldest missed tick was enqueued. {SKIPPED_ADVICE}"

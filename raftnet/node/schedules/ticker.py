@@ -32,7 +32,7 @@ from raftnet.node.state import NodeState
 from raftnet.wire.schedules import Schedule, Tick, encode_tick
 from raftnet.wire.stuckschedules import LATE_S, Problem
 
-_TURN_MAX = 100  # plans that one turn handles; their ticks are one request
+_PLANS_PER_TURN_MAX = 100  # plans that one turn handles; their ticks are one request
 _REQUESTS_MAX = 10  # in flight; retries may use half of them
 _RETRY_MS = 10_000
 # Between two runs of the ScheduleCheck. It is also the longest wait, as the wall clock may jump.
@@ -59,26 +59,33 @@ class Ticker:
         self._admission = admission
         self._clock = clock
         self._schedules: Schedules = state.machine.executor.schedules
-        self._check = ScheduleCheck(state, clock)
-        self._skipped = SkippedTicks(state)
+        self._check = ScheduleCheck(state, clock)  # finds and reports schedules that cannot tick
+        self._skipped_ticks = SkippedTicks(state)
         self._next_check_ms = 0
         self._waiting: list[Plan] = list(self._schedules.by_next)  # a heap
+        # Each item is (the gateway's record of a proposed request, the plans in that request).
         self._in_flight: deque[tuple[Waiter, list[Plan]]] = deque()
         # Each item is (when to retry by the node's clock, plan).
         self._retries: deque[tuple[int, Plan]] = deque()
         self._seen_index = state.machine.applied_index  # a schedule with a higher version is new
-        self.due_ms = 0  # when `tick` must be called again, by the node's clock
+        self.due_ms = 0  # when the method `tick` must be called again, by the node's clock
 
     def tick(self) -> None:
-        """Propose the ticks that are due, and set `due_ms`. No other thread may use the machine."""
+        """Propose the ticks that are due, and set `due_ms`.
+
+        No other thread may use the machine during this call.
+        """
         state = self._state
-        now_s = max(state.calendar.now_s(), 0)
+        now_s = max(state.calendar.now_s(), 0)  # a wrong clock may be before 1970
         self._add_new()
-        self._requeue_applied()
+        self._plan_after_applied_ticks()
         self._propose(math.floor(now_s))
         if state.now_ms >= self._next_check_ms:
             self._next_check_ms = state.now_ms + _CHECK_MS
-            state.schedule_tables = self._check.run(math.floor(now_s)) + self._skipped.tables()
+            # Update the statistics' tables of stuck schedules, and of those that skipped ticks.
+            state.schedule_tables = (
+                self._check.run(math.floor(now_s)) + self._skipped_ticks.tables()
+            )
             if len(self._waiting) > 2 * len(self._schedules.by_key):
                 # Most of the plans are those of removed schedules. A sorted list is a valid heap.
                 self._waiting = sorted(
@@ -97,12 +104,12 @@ class Ticker:
             self.due_ms = min(self.due_ms, max(retry_ms, state.now_ms))
 
     def _add_new(self) -> None:
-        """Add the plans of the schedules that were set since the last call to `_waiting`."""
+        """Add to `_waiting` the plan of each schedule that was set since the previous call."""
         # `received_index` is the last log entry that moved data here from another shard.
         has_received_data = self._state.machine.shards.received_index > self._seen_index
         # `by_next` has all plans in order. A new schedule has next_s 0 and a version above
-        # `_seen_index`, so start there, and stop at the first one that is planned. But a schedule
-        # from another shard arrives already planned, so after a move, read to the end.
+        # `_seen_index`, so start there, and stop at the first next_s above 0. But a schedule from
+        # another shard arrives with its next_s set, so after a move, read to the end.
         for plan in self._schedules.by_next.after((0, self._seen_index + 1)):
             next_s, version, _ = plan
             if next_s and not has_received_data:
@@ -111,7 +118,7 @@ class Ticker:
                 heapq.heappush(self._waiting, plan)
         self._seen_index = self._state.machine.applied_index
 
-    def _requeue_applied(self) -> None:
+    def _plan_after_applied_ticks(self) -> None:
         """Queue the next plan, or a retry, for each schedule whose TICK has been applied."""
         # Each item is (the request's waiter, the plans in the request), the oldest first.
         while self._in_flight and self._in_flight[0][0].is_applied:
@@ -119,7 +126,7 @@ class Ticker:
             for plan in plans:
                 next_s, version, key = plan
                 schedule = self._schedules.by_key.get(key)
-                self._skipped.applied(plan, schedule)
+                self._skipped_ticks.applied(plan, schedule)  # logs any that a late TICK skipped
                 if schedule is None or schedule.version != version:  # removed or replaced
                     continue
                 if schedule.next_s == next_s:  # the enqueue was refused
@@ -133,8 +140,8 @@ class Ticker:
         if len(self._in_flight) >= _REQUESTS_MAX:
             return
         commands: dict[Plan, bytes] = {}
-        total_growth = 0
-        for _ in range(_TURN_MAX):
+        total_memory_bytes = 0
+        for _ in range(_PLANS_PER_TURN_MAX):
             plan = self._take_due(now_s)
             if plan is None:
                 break
@@ -143,15 +150,15 @@ class Ticker:
                 continue
             admitted = self._admit(plan, schedule, now_s)
             if admitted is not None:
-                command, growth = admitted
+                command, memory_bytes = admitted
                 commands[plan] = command
-                total_growth += growth
+                total_memory_bytes += memory_bytes
             if self._clock() > until:
                 break
         if commands:
-            waiter = self._gateway.send_urgent(list(commands.values()))
-            waiter.growth = total_growth  # the memory that Admission reserves until it is applied
-            self._in_flight.append((waiter, list(commands)))
+            request = self._gateway.send_urgent(list(commands.values()))
+            request.growth = total_memory_bytes  # stays reserved until the request is applied
+            self._in_flight.append((request, list(commands)))
 
     def _admit(self, plan: Plan, schedule: Schedule, now_s: int) -> tuple[bytes, int] | None:
         """Return a plan's encoded TICK and the memory that it needs, in bytes.
@@ -172,7 +179,7 @@ class Ticker:
             self._retry_later(plan, Problem.MEMORY_FULL)
             return None
         if 0 < planned_s < now_s - LATE_S:  # it is so late that it may skip ticks
-            self._skipped.proposed(plan, schedule, now_s - LATE_S)
+            self._skipped_ticks.proposed(plan, schedule, now_s - LATE_S)
         return command, growth
 
     def _take_due(self, now_s: int) -> Plan | None:
@@ -195,13 +202,15 @@ class Ticker:
         and enqueues nothing, so it is allowed while memory is full.
         """
         state = self._state
-        if state.disk_full:
+        if state.disk_full:  # this node cannot write at all
             return Problem.DISK_FULL
-        if not schedule.next_s:
+        if not schedule.next_s:  # the first TICK
+            # A changed schedule keeps the time of its last tick, `last_s`. That is later than
+            # `now_s` if the clock has gone back.
             following = tick_after(schedule, state.calendar, max(now_s, schedule.last_s))
         elif self._memory.use.full:
             return Problem.MEMORY_FULL
-        elif self._memory.refuses_for_disk:
+        elif self._memory.refuses_for_disk:  # a voter's disk is nearly full: no data may be added
             return Problem.DISK_FULL
         else:
             following = tick_after(
@@ -212,7 +221,10 @@ class Ticker:
             )
         if isinstance(following, Problem):
             return following
-        return Tick(schedule.queue, schedule.name, schedule.version, schedule.next_s, *following)
+        unix_s, utc_offset_s = following
+        return Tick(
+            schedule.queue, schedule.name, schedule.version, schedule.next_s, unix_s, utc_offset_s
+        )
 
     def _retry_later(self, plan: Plan, problem: Problem) -> None:
         self._check.note(plan, problem)
