@@ -31,7 +31,11 @@ def _count_down(counts: dict[Key, int], key: Key) -> None:
 
 
 class CostlyRequests(Generic[Request]):
-    """The costly requests of one gateway. A request is opaque to this class."""
+    """The costly requests of one gateway. A request is opaque to this class.
+
+    `index` is the log index of the last batch while that batch is in flight, and otherwise 0. From
+    `take` until `proposed`, the log index is not known yet, and `index` is _ABOUT_TO_BE_PROPOSED.
+    """
 
     def __init__(self, config: GatewayConfig) -> None:
         self._config = config
@@ -41,10 +45,10 @@ class CostlyRequests(Generic[Request]):
         # client of the leader's own requests is None.
         self.sessions: dict[bytes, int] = {}
         self.clients: dict[object, int] = {}
-        # The log index of the last batch. The gateway resets it to 0 once that entry is applied.
-        # The next batch may be proposed then, or at `_from_ms` if that is earlier.
-        self.index = 0
-        self._from_ms = 0  # when that batch will have been applied, judging by its cost
+        self.index = 0  # of the batch in flight; the gateway resets it to 0 once that is applied
+        # The estimated time at which the batch in flight will have been applied. From then on, the
+        # next batch may be proposed even if `index` is still set.
+        self._from_ms = 0
         self._shared_until_ms = 0
 
     def put(self, request: Request, cost: int, session: bytes, client: object) -> None:
@@ -68,26 +72,27 @@ class CostlyRequests(Generic[Request]):
     def _due_ms(self, now_ms: int) -> int:
         """Return when the next batch may be proposed.
 
-        That is `_from_ms`, the estimated time at which the last batch will have been applied. If
-        the cluster is not shared, it is a little earlier, so that no node idles.
+        That is the estimated time at which the last batch will have been applied. If the cluster is
+        not shared, it is a little earlier, so that no node idles.
         """
         if not self.index:  # no batch is in flight
             return 0
+        applied_ms = self._from_ms
         if now_ms < self._shared_until_ms:
-            return self._from_ms
-        return self._from_ms - self._config.costly_ahead_ms
+            return applied_ms
+        return applied_ms - self._config.costly_ahead_ms
 
     def take(self, now_ms: int) -> list[Request]:
         """Remove and return the next batch, which the caller proposes as one log entry.
 
-        The list is empty while the previous batch is probably still being applied.
+        The list is empty until the previous batch is applied, or is expected to be applied soon.
         """
         waiting = self.waiting
         if not waiting or now_ms < self._due_ms(now_ms):
             return []
         taken: list[Request] = []
         total_cost = 0
-        cost_max = self._config.apply_work_max  # the most that the event loop applies by itself
+        cost_max = self._config.apply_work_max  # a costlier entry would need a background thread
         if now_ms < self._shared_until_ms:
             cost_max = min(cost_max, self._config.costly_shared_work)
         while waiting:
@@ -101,10 +106,11 @@ class CostlyRequests(Generic[Request]):
             total_cost += cost
 
         begins_ms = now_ms
-        if self.index:  # the previous batch is in flight, and is applied first
+        if self.index:  # the previous batch is not quite applied yet, and comes first
             begins_ms = max(now_ms, self._from_ms)
         self.index = _ABOUT_TO_BE_PROPOSED
-        self._from_ms = begins_ms + total_cost // OF_A_MS  # when this batch will have been applied
+        applied_ms = begins_ms + total_cost // OF_A_MS
+        self._from_ms = applied_ms  # the next batch may be proposed from then on
         return taken
 
     def proposed(self, index: int, now_ms: int) -> None:
@@ -124,5 +130,5 @@ class CostlyRequests(Generic[Request]):
         self.waiting.clear()
         self.sessions.clear()
         self.clients.clear()
-        self.index = 0
+        self.index = 0  # forget the batch in flight
         return taken

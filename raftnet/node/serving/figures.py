@@ -33,7 +33,11 @@ from raftnet.wire.tokens import TOKENS_MAX
 
 
 class Figures:
-    """Collects one node's statistics. `ask_server` is None if the node runs without a server."""
+    """Collects one node's statistics.
+
+    `ask_server` returns the server's use of connections, buffers and disk. It is None if the node
+    runs without a server.
+    """
 
     def __init__(
         self,
@@ -52,26 +56,27 @@ class Figures:
         self._memory = memory
         self._access = access
         self._ask_server = ask_server
-        self._next_tick_s = 0  # the earliest planned tick, when last seen; 0: none
+        self._next_run_s = 0  # the last known Unix time of any schedule's next run; 0: none
 
     def look(self) -> None:
         """Update the status warning about nearly reached limits. Called about twice a second."""
         state = self._state
-        is_leader = bool(state.serving_term)
+        is_leader = bool(state.serving_term)  # the term in which this node leads, or 0
         near = near_limits(self.limits(), is_leader, state.disk_full)
         state.limits_note = "; ".join(
             [f"{limit_text(limit)}: {limit_advice(limit)}" for limit in near]
         )
 
     def statistics(self, queues: list[Table]) -> Statistics:
-        """Return all statistics of this node, followed by the tables in `queues`."""
+        """Return all statistics of this node, followed by the caller's tables, `queues`."""
         status = self._reads.status()
+        extra_tables = queues
         duration_rows = [(b"commit", self._gateway.commits.numbers())]
         if self._ask_server is not None:
             server = self._ask_server()
             duration_rows.append((b"disk_sync", server.syncs.numbers()))
             if server.outdated_callers is not None:  # those without TLS, or with an old secret
-                queues = [*queues, server.outdated_callers()]
+                extra_tables = [*queues, server.outdated_callers()]
         number_rows = [(name.encode(), (value,)) for name, value in self._numbers(status).items()]
         limit_rows = [(name.encode(), (used, maximum)) for name, used, maximum in self.limits()]
         peer_rows = [
@@ -84,9 +89,9 @@ class Figures:
             Table(LIMITS, ("used", "maximum"), limit_rows),
             Table(PEERS, PEER_COLUMNS, peer_rows),
             Table(DURATIONS, durations.COLUMNS, duration_rows),
-            *self._memory.disk_tables,
-            *self._access.expiring_tables(self._unix_ms()),
-            *queues,
+            *self._memory.disk_tables,  # a nearly full disk; Memory watches the disks too
+            *self._access.expiring_tables(self._unix_ms()),  # the tokens that expire soon
+            *extra_tables,
         ]
         return Statistics(self._state.address, VERSION, tables)
 
@@ -99,21 +104,21 @@ class Figures:
         gateway = self._gateway
         executor = state.machine.executor
         term_and_vote = state.raft or state.store.hard_state  # Raft is None outside a cluster
-        leader_known_ms = 0
+        leader_age_ms = 0  # for how long this node has known the current leader
         if status.leader:
-            leader_known_ms = state.now_ms - state.leader_known_ms
+            leader_age_ms = state.now_ms - state.leader_known_ms
         numbers = {
-            "uptime_ms": state.now_ms,
+            "uptime_ms": state.now_ms,  # this clock starts at 0 with the node
             "unix_ms": self._unix_ms(),
-            "starts": status.boot,
+            "starts": status.boot,  # how often this node has started
             "term": term_and_vote.current_term,
             "voted_for": term_and_vote.voted_for,
             "is_leader": int(state.leads),
             "has_leader": int(bool(status.leader)),
             "leader_changes": state.leader_changes,
-            "counted_after": state.counted_after,
-            "leader_known_ms": leader_known_ms,
-            "replicated_ms": state.replicated_ms,
+            "counted_after": state.counted_after,  # the queues' counters begin after this entry
+            "leader_known_ms": leader_age_ms,
+            "replicated_ms": state.replicated_ms,  # the cluster's time, which the log carries
             "last_index": status.last_index,
             "stable_index": status.stable_index,
             "commit_index": status.commit_index,
@@ -145,7 +150,7 @@ class Figures:
         if self._ask_server is not None:
             server = self._ask_server()
             numbers |= {"client_connections": server.clients, "peer_connections": server.peers}
-            numbers |= server.security or {}
+            numbers |= server.security or {}  # more named numbers, if the node has a secret
             if server.disk_free_bytes is not None:
                 numbers["disk_free_bytes"] = server.disk_free_bytes
             if server.disk_size_bytes is not None:
@@ -162,15 +167,15 @@ class Figures:
         """
         machine = self._state.machine
         if not machine.is_lent:
-            # `by_next` has a sorted tuple for each schedule, which begins with the Unix time of its
-            # next run. Start at 1, because 0 means that the run is not planned yet.
-            earliest_plan = machine.executor.schedules.by_next.first_after((1,))
-            self._next_tick_s = 0
-            if earliest_plan is not None:
-                self._next_tick_s = earliest_plan[0]
-        if not self._next_tick_s:
+            # `by_next` is a sorted set with one tuple per schedule. The first field is the Unix
+            # time of the next run. Start at 1, because 0 means that this time is not set yet.
+            earliest = machine.executor.schedules.by_next.first_after((1,))
+            self._next_run_s = 0
+            if earliest is not None:
+                self._next_run_s = earliest[0]
+        if not self._next_run_s:
             return 0
-        return max(0, int(1000 * (self._state.calendar.now_s() - self._next_tick_s)))
+        return max(0, int(1000 * (self._state.calendar.now_s() - self._next_run_s)))
 
     def _peer(self, member: MemberStatus, status: NodeStatus) -> list[int]:
         """Return a member's row of the peers table. Only the leader knows the member's indexes."""
@@ -181,6 +186,8 @@ class Figures:
             match_index = progress.match_index
             next_index = progress.next_index
             entries_behind = status.last_index - progress.match_index
+        # The member's silence, its median round trip, and the 90th percentile of its round trips.
+        # The status marks an unknown time with UNKNOWN_AGE, but a table uses NOT_KNOWN.
         times_ms = [
             NOT_KNOWN if ms == UNKNOWN_AGE else ms
             for ms in (member.silent_ms, member.rtt_ms, member.rtt_slow_ms)

@@ -42,7 +42,8 @@ def _group_of(key: bytes, value: bytes) -> tuple[str, bytes]:
     """Return the kind of a key, and the prefix under which it is counted."""
     match = _JOB_KEY.match(key)
     if match:
-        if not match[1]:  # the key is in steps/ or events/, not in one of the folders of jobs
+        job_folder = match[1]  # jobs, django or progress; None for a key in steps/ or events/
+        if not job_folder:  # a workflow's events count as its steps
             return STEP_KEYS, match[0]
         if value == PENDING:
             return PENDING_KEYS, match[0]
@@ -57,8 +58,8 @@ class LargestKeys:
     """The newest estimate of one node."""
 
     def __init__(self) -> None:
-        self.tables: list[Table] = []
-        # The version and the number of the keys that `tables` describes, and when it was made.
+        self.tables: list[Table] = []  # for each kind, the prefixes that use the most memory
+        # When `tables` was made: the store's count of changes, its number of keys, and the time.
         self._version = 0
         self._count = 0
         self._refreshed_ms = 0
@@ -66,11 +67,12 @@ class LargestKeys:
     def refresh(self, kv: KeyValue, now_ms: int) -> Iterator[bool]:
         """Update `tables` if they are outdated.
 
-        This yields after each slice of work, and the keys may change in between. Tables that are
-        only a few seconds old are kept unless more than a tenth of the keys has changed.
+        This yields a meaningless True after each slice of work, and the keys may change in between.
+        Tables that are only a few seconds old are kept unless over a tenth of the keys has changed.
         """
         version = kv.version  # grows by one with each change of a key
         count = len(kv.by_key)
+        # A snapshot may have replaced the whole store, so compare both numbers, in both directions.
         changes = max(abs(version - self._version), abs(count - self._count))
         tolerated_changes = 0
         if now_ms < self._refreshed_ms + _FRESH_MS:
@@ -81,10 +83,10 @@ class LargestKeys:
         # The bytes and the number of keys, by kind and prefix. The prefix b"" has a kind's total.
         sizes = {kind: Counter[bytes]() for kind in KEY_TABLES}
         counts = {kind: Counter[bytes]() for kind in KEY_TABLES}
-        for sampled, (kind, prefix, size, keys) in enumerate(_samples(kv), 1):
+        for sampled, (kind, prefix, size, key_count) in enumerate(_samples(kv), 1):
             for row_name in (b"", prefix):
                 sizes[kind][row_name] += size
-                counts[kind][row_name] += keys
+                counts[kind][row_name] += key_count
             if sampled % _SLICE == 0:
                 yield True
 
@@ -103,20 +105,24 @@ class LargestKeys:
 def _samples(kv: KeyValue) -> Iterator[tuple[str, bytes, int, int]]:
     """Yield (kind, prefix, bytes, number of keys) for each sample.
 
-    One sample stands for `step` items, so its numbers are multiplied by that. The store holds the
-    small results of jobs in blocks of many keys (`packed`), and other keys one by one (`plain`).
+    Only every `stride`-th key or block is sampled, so its numbers are multiplied by `stride`. The
+    store holds the small results of jobs in blocks of many keys (`packed`), and other keys one by
+    one (`plain`).
     """
-    step = kv.plain.size // SAMPLE_MAX + 1
-    for key in kv.plain_names.every(step):
+    key_count = kv.plain.size
+    stride = key_count // SAMPLE_MAX + 1
+    for key in kv.plain_names.every(stride):
         item = kv.plain.get(key)
-        if item:
+        if item:  # the key may have been deleted since the scan began
             size = len(key) + len(item.value) + _KEY_BYTES
             if item.expires_ms:
                 size += _EXPIRY_BYTES
             kind, prefix = _group_of(key, item.value)
-            yield kind, prefix, step * size, step
-    # Blocks differ less in size, so a tenth of the samples suffices. A block's `stem` is the prefix
-    # of all its keys, and `sizes` has one item for each key.
-    step = 10 * kv.packed.blocks.size // SAMPLE_MAX + 1
-    for _, block in kv.packed.blocks.every(step):
-        yield RESULT_KEYS, block.stem, step * block.memory_bytes, step * len(block.sizes)
+            yield kind, prefix, stride * size, stride
+    # Blocks differ less in size than keys do, so a ten times longer stride suffices.
+    block_count = kv.packed.blocks.size
+    stride = 10 * block_count // SAMPLE_MAX + 1
+    for _, block in kv.packed.blocks.every(stride):
+        keys_in_block = len(block.sizes)
+        prefix = block.stem  # common to all keys in the block
+        yield RESULT_KEYS, prefix, stride * block.memory_bytes, stride * keys_in_block

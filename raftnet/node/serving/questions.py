@@ -46,14 +46,16 @@ class Questions:
     ):
         self._state = state
         self._gateway = gateway
-        self._figures = figures
+        self._figures = figures  # collects the node's numbers
         self._clock = clock
         self._slice_s = state.config.gateway.reads_slice_ms / 1000
         # The waiting requests. Each item begins with the client and the request id.
-        self._without_queues: deque[tuple[object, int]] = deque()
+        self._number_requests: deque[tuple[object, int]] = deque()
         self._pages: deque[tuple[object, int, QueuePage]] = deque()
-        self._surveys: deque[tuple[object, int, object, Scan]] = deque()  # with their machine
-        self._keys = LargestKeys()
+        # A survey records the machine that it scans, to notice if a snapshot replaces that machine.
+        self._surveys: deque[tuple[object, int, object, Scan]] = deque()
+        # The reply with the first page of all queues also says which keys use the most memory.
+        self._largest_keys = LargestKeys()
         self._pools = PoolFinder()
         # The running scan of the keys: the (page, machine) that it is for, and its steps.
         self._key_scan: tuple[object, Iterator[bool]] | None = None
@@ -61,7 +63,7 @@ class Questions:
     @property
     def can_go_on(self) -> bool:
         """Whether the next turn has something to do."""
-        if self._without_queues:
+        if self._number_requests:  # these are answered in the next turn, and need no scan
             return True
         if self._pages or self._surveys:
             return not self._state.machine.is_lent
@@ -70,23 +72,23 @@ class Questions:
     @property
     def is_waited_for(self) -> bool:
         """Whether any request is still unanswered."""
-        return bool(self._without_queues or self._pages or self._surveys)
+        return bool(self._number_requests or self._pages or self._surveys)
 
     def asked(self, client: object, request_id: int, body: bytes) -> None:
-        """Queue a STATISTICS request, or refuse it."""
+        """Accept a STATISTICS request, which `go_on` will answer, or refuse it."""
         state = self._state
         config = state.config.gateway
         try:
-            page = decode_statistics(body)
-            if page.order and page.order not in QUEUE_COLUMNS:
+            query = decode_statistics(body)
+            if query.order and query.order not in QUEUE_COLUMNS:  # "" means by name
                 raise MalformedError(
-                    f"cannot sort queues by {page.order[:50]!r}: use one of name, "
+                    f"cannot sort queues by {query.order[:50]!r}: use one of name, "
                     f"{', '.join(QUEUE_COLUMNS)}"
                 )
         except MalformedError as error:
             state.refuse(client, request_id, ErrorCode.BAD_REQUEST, str(error))
             return
-        if len(self._without_queues) + len(self._pages) >= config.statistics_waiting_max:
+        if len(self._number_requests) + len(self._pages) >= config.statistics_waiting_max:
             state.refuse(
                 client,
                 request_id,
@@ -95,11 +97,11 @@ class Questions:
                 "waiting: retry later, and wait for each reply before sending the next "
                 "request",
             )
-        elif page.limit:  # the request asks for queues
-            limit = min(page.limit, config.statistics_queues_max)
-            self._pages.append((client, request_id, QueuePage(page, limit, state.replicated_ms)))
+        elif query.limit:  # the request asks for a page of the list of queues
+            limit = min(query.limit, config.statistics_queues_max)
+            self._pages.append((client, request_id, QueuePage(query, limit, state.replicated_ms)))
         else:
-            self._without_queues.append((client, request_id))
+            self._number_requests.append((client, request_id))
         self._gateway.has_more = True  # tells the event loop that work is waiting
 
     def survey(self, client: object, request_id: int, body: bytes, rights: Rights | None) -> None:
@@ -150,9 +152,10 @@ class Questions:
                 next(scan)
             self._surveys.append(survey)
         except StopIteration as finished:  # its value is the scan's tables
-            # Of the node's statistics, the reply keeps only whether the node is full. The client's
-            # token may be limited to some queues, and must not see the rest.
-            reply = self._figures.statistics([])
+            # The reply has the format of the statistics. A token with a prefix must not see those,
+            # so replace all their tables, including the one behind `reply.numbers`. Only the fact
+            # whether the node is full remains.
+            reply = self._figures.statistics(queues=[])
             is_full = reply.numbers["memory_full"] or reply.numbers["disk_nearly_full"]
             reply.tables = [Table(NUMBERS, ("value",), [(b"full", (is_full,))]), *finished.value]
             self._state.answer(
@@ -164,9 +167,9 @@ class Questions:
         clock = self._clock
         machine = self._state.machine
         until = clock() + self._slice_s
-        while self._without_queues:
-            client, request_id = self._without_queues.popleft()
-            self._answer(client, request_id, queues=[])
+        while self._number_requests:
+            client, request_id = self._number_requests.popleft()
+            self._answer(client, request_id, page_tables=[])
             if clock() > until:
                 break
         if self._surveys and not machine.is_lent:
@@ -175,33 +178,40 @@ class Questions:
         if not self._pages or machine.is_lent:
             return
         client, request_id, page = self._pages[0]
-        while page.go_on(machine):
+        while page.go_on(machine):  # True while queues are left to visit
             if clock() > until:
                 return
-        # The first page of an unfiltered list also reports the largest keys.
-        if page.is_whole and not self._scan_keys(page, machine, until):
-            return
+        wants_keys = page.is_whole  # only the first page of an unfiltered list reports keys
+        if wants_keys:
+            is_finished = self._scan_keys(page, machine, until)
+            if not is_finished:
+                return
         self._pages.popleft()
         self._key_scan = None
         tables = page.tables(machine)
-        if page.is_whole:
-            tables += self._keys.tables
+        if wants_keys:
+            tables += self._largest_keys.tables
         self._answer(client, request_id, tables)
 
     def _scan_keys(self, page: QueuePage, machine: Machine, until: float) -> bool:
-        """Continue estimating the largest keys for this page, and return whether that is done."""
+        """Continue to estimate which keys use the most memory, and return whether that is done.
+
+        The result is sent in the same reply as `page`.
+        """
         # `_key_scan` is (owner, steps). Start again if the page or the machine is another one.
         owner = (page, machine)
         if self._key_scan is None or self._key_scan[0] != owner:
-            self._key_scan = owner, self._keys.refresh(machine.executor.kv, self._state.now_ms)
+            generator = self._largest_keys.refresh(machine.executor.kv, self._state.now_ms)
+            self._key_scan = owner, generator
         _, steps = self._key_scan
-        # Run the steps until they end, or until the time is over.
-        is_out_of_time = any(self._clock() > until for _ in steps)
-        return not is_out_of_time
+        for _ in steps:  # each iteration does a slice of the work
+            if self._clock() > until:
+                return False
+        return True
 
-    def _answer(self, client: object, request_id: int, queues: list[Table]) -> None:
-        """Send the node's statistics, together with the tables in `queues`."""
-        statistics = self._figures.statistics([*queues, *self._state.schedule_tables])
+    def _answer(self, client: object, request_id: int, page_tables: list[Table]) -> None:
+        """Send the node's statistics, and the tables of a page of queues if one was requested."""
+        statistics = self._figures.statistics([*page_tables, *self._state.schedule_tables])
         self._state.answer(
             client, request_id, Kind.STATISTICS_REPLY, encode_statistics_reply(statistics)
         )

@@ -52,7 +52,8 @@ def oldest_ready_ms(queue: Queue, now_ms: int) -> int:
     0 if no message is ready, and NOT_KNOWN if the oldest one has no recorded time.
     """
     if queue.ordinary and queue.ids:
-        oldest = queue.sent_ms(queue.ids[0], 0)  # the enqueue time of the first id of priority 0
+        priority = 0
+        oldest_time_ms = queue.sent_ms(queue.ids[0], priority)  # looks up its enqueue time
     else:
         ready_times = []
         # Visit each priority: 0 is the queue itself.
@@ -61,18 +62,21 @@ def oldest_ready_ms(queue: Queue, now_ms: int) -> int:
                 ready_times.append(queue.sent_ms(level.ids[0], priority))
             if level.special is not None:
                 first: Any = level.special.first()
-                message = first[1]  # its `ready_ms` is set if it was delayed or redriven
+                message = first[1]  # `ready_ms` is when a delayed or redriven one became ready
                 ready_times.append(message.ready_ms or message.sent_ms)
         if not ready_times:
             return 0
-        oldest = min(ready_times)
-    if not oldest:
+        oldest_time_ms = min(ready_times)
+    if not oldest_time_ms:  # 0 means that no time was recorded
         return NOT_KNOWN
-    return max(0, now_ms - oldest)
+    return max(0, now_ms - oldest_time_ms)
 
 
 def _newest_dead_letter(queue: Queue) -> Message | None:
-    """Return the queue's newest special ready message if it is a dead letter, and else None."""
+    """Return the queue's newest special ready message if it is a dead letter, and else None.
+
+    Older messages are not examined, so that the work does not grow with the queue.
+    """
     # The last (position, message) of each priority. The highest position is the newest.
     last_of_each_level: list[Any] = [
         level.special.last()
@@ -81,9 +85,9 @@ def _newest_dead_letter(queue: Queue) -> Message | None:
     ]
     if not last_of_each_level:
         return None
-    message: Message | None = max(last_of_each_level)[1]
+    message: Message = max(last_of_each_level)[1]
     # A dead letter has an origin, the queue that it came from, and a history of its failures.
-    if message is not None and message.origin and message.history:
+    if message.origin and message.history:
         return message
     return None
 
@@ -91,19 +95,18 @@ def _newest_dead_letter(queue: Queue) -> Message | None:
 def _keeps_losing(queue: Queue, losses: ExpirySeries, now_ms: int) -> bool:
     """Return whether a series of expiries is long enough for a note, and is likely to continue.
 
-    A queue is *served* if it has a consumer and is not paused. `losses.was_served` says whether it
-    was at the last expiry. If so, the series must last longer, because a job may just be slow.
+    A queue is *served* if it has a consumer and is not paused.
     """
     if is_served(queue, now_ms) and not losses.was_served:  # a consumer has just returned
         return False
     duration_ms_min = NO_CONSUMER_MS
-    if losses.was_served:
-        duration_ms_min = NO_PROGRESS_MS
+    if losses.was_served:  # the queue was served at the last expiry
+        duration_ms_min = NO_PROGRESS_MS  # wait longer for a note, because a job may just be slow
     if losses.count < LOSSES_MIN or losses.last_ms - losses.first_ms < duration_ms_min:
         return False
     # The series has ended if no message has expired for twice its longest gap, within bounds.
-    overdue_ms = min(max(2 * losses.longest_gap_ms, LOSSES_END_MS_MIN), LOSSES_END_MS_MAX)
-    return now_ms - losses.last_ms <= overdue_ms
+    quiet_ms_max = min(max(2 * losses.longest_gap_ms, LOSSES_END_MS_MIN), LOSSES_END_MS_MAX)
+    return now_ms - losses.last_ms <= quiet_ms_max
 
 
 def _loss_cause(queue: Queue, now_ms: int) -> LossCause:
@@ -116,7 +119,7 @@ def _loss_cause(queue: Queue, now_ms: int) -> LossCause:
 
 
 class _Worst:
-    """The queues with one kind of note, and the worst of those notes.
+    """The `names` of all queues with one kind of note, and the worst of those notes.
 
     A note's *size* is a number of messages or an age. The largest size is the worst, and ties are
     broken by name.
@@ -126,12 +129,11 @@ class _Worst:
         self.names: set[bytes] = set()
         self._kept: list[tuple[int, QueueNote]] = []  # (negated size, note), the worst first
 
-    def count(self, name: bytes, size: int) -> bool:
-        """Count a queue, and return whether its note is among the worst so far.
+    def is_among_worst(self, name: bytes, size: int) -> bool:
+        """Return whether a queue's note would be among the worst so far.
 
         If so, the caller builds the note and passes it to `add`.
         """
-        self.names.add(name)
         if len(self._kept) < _KEPT:
             return True
         last_negated_size, last_note = self._kept[-1]
@@ -144,22 +146,27 @@ class _Worst:
 
     def notes(self) -> list[QueueNote]:
         """Return the worst notes, each with the number of queues that have this kind of note."""
-        # A name is removed from `names` if the queue turns out to be a dead-letter queue.
+        # NoteFinder withdraws a note by removing its queue from `names`. It does that for "no
+        # consumer" if the queue turns out to be a dead-letter queue, which needs no consumer.
         return [
             note._replace(queues=len(self.names))
-            for _, note in self._kept
+            for _negated_size, note in self._kept  # the worst first
             if note.queue in self.names
         ][:NAMED_MAX]
 
 
 class NoteFinder:
-    """The notes of one scan. `now_ms` is the cluster time."""
+    """The notes of one scan. `now_ms` is the cluster time.
+
+    Each kind of note has a collector. It has the `names` of all affected queues, but keeps only the
+    worst notes, ranked by a number of messages or by an age.
+    """
 
     def __init__(self, now_ms: int) -> None:
         self._now_ms = now_ms
         self._new_dead_letters = _Worst()
         self._no_consumer = _Worst()
-        self._long_job = _Worst()
+        self._long_job_notes = _Worst()
         self._paused = _Worst()
         self._losing = _Worst()
         self._configured_dead: set[bytes] = set()  # the dead-letter queues that settings name
@@ -172,11 +179,16 @@ class NoteFinder:
             self._configured_dead.add(settings.dead_letter)
             self._no_consumer.names.discard(settings.dead_letter)
         is_paused = settings is not None and settings.paused
-        if is_paused and self._paused.count(name, ready):
-            age_ms = oldest_ready_ms(queue, self._now_ms)
-            if age_ms == NOT_KNOWN:
-                age_ms = 0
-            self._paused.add(ready, QueueNote(name, b"", b"", NoteKind.PAUSED, ready, age_ms))
+        if is_paused:
+            self._paused.names.add(name)
+            if self._paused.is_among_worst(name, ready):
+                age_ms = oldest_ready_ms(queue, self._now_ms)
+                if age_ms == NOT_KNOWN:
+                    age_ms = 0
+                note = QueueNote(
+                    name, origin=b"", text=b"", kind=NoteKind.PAUSED, messages=ready, age_ms=age_ms
+                )
+                self._paused.add(ready, note)
         if queue.leased:
             self._check_leases(name, queue, machine)
         if queue.losses is not None:
@@ -191,25 +203,34 @@ class NoteFinder:
                 return
 
         # The last check is for a missing consumer. Skip the queues that have one or need none.
+        # Each of Celery's own queues belongs to one process. If that dies, the messages expire.
         if (
             has_consumer(queue, self._now_ms)
             or is_paused
             or name.endswith(DEAD_LETTER_ENDING)
             or name in self._configured_dead
-            or is_celery_internal(name)  # such a queue's owner has died, and its messages expire
+            or is_celery_internal(name)
         ):
             return
         age_ms = oldest_ready_ms(queue, self._now_ms)
         is_overdue = age_ms > NO_CONSUMER_MS and age_ms != NOT_KNOWN
-        if is_overdue and self._no_consumer.count(name, age_ms):
-            note = QueueNote(name, b"", b"", NoteKind.NO_CONSUMER, ready, age_ms)
+        if not is_overdue:
+            return
+        self._no_consumer.names.add(name)
+        if self._no_consumer.is_among_worst(name, age_ms):
+            note = QueueNote(
+                name, origin=b"", text=b"", kind=NoteKind.NO_CONSUMER, messages=ready, age_ms=age_ms
+            )
             self._no_consumer.add(age_ms, note)
 
     def _check_leases(self, name: bytes, queue: Queue, machine: Machine) -> None:
         """Record a note if the queue's oldest lease was taken more than LONG_JOB_MS ago."""
         oldest_lease = next(queue.leases(machine.executor.leases))
         age_ms = self._now_ms - oldest_lease.taken_ms
-        if age_ms > LONG_JOB_MS and self._long_job.count(name, age_ms):
+        if age_ms <= LONG_JOB_MS:
+            return
+        self._long_job_notes.names.add(name)
+        if self._long_job_notes.is_among_worst(name, age_ms):
             note = QueueNote(
                 queue=name,
                 origin=b"",
@@ -219,14 +240,17 @@ class NoteFinder:
                 age_ms=age_ms,
                 message_id=oldest_lease.message.id,
             )
-            self._long_job.add(age_ms, note)
+            self._long_job_notes.add(age_ms, note)
 
     def _check_losses(self, name: bytes, queue: Queue) -> None:
         """Record a note if the queue's messages keep expiring."""
         losses = current_losses(queue)  # the expiries since the last acknowledgement
         if losses is None or not _keeps_losing(queue, losses, self._now_ms):
             return
-        if not is_celery_internal(name) and self._losing.count(name, losses.count):
+        if is_celery_internal(name):  # Celery's messages for control and events are meant to expire
+            return
+        self._losing.names.add(name)
+        if self._losing.is_among_worst(name, losses.count):
             note = QueueNote(
                 queue=name,
                 origin=b"",
@@ -241,12 +265,18 @@ class NoteFinder:
     def _check_dead_letter(
         self, name: bytes, letter: Message, ready: int, machine: Machine
     ) -> None:
-        """Record a note if `letter`, the newest dead letter in the queue, arrived recently."""
-        # Find the event in the letter's history that brought it here. It was the last one then, and
-        # each delivery from this queue has failed and appended one more.
+        """Record a note if `letter`, the newest dead letter in the queue, arrived recently.
+
+        `ready` is the number of ready messages in the queue.
+        """
+        # Find the event that brought the letter here. Each delivery from this queue has appended
+        # one more event since. If the history is too short for that, use its oldest event.
         arrival = letter.history[max(0, len(letter.history) - 1 - letter.deliveries)]
         age_ms = max(0, self._now_ms - arrival.ended_ms)
-        if age_ms <= DEAD_LETTERS_NEW_MS and self._new_dead_letters.count(name, ready):
+        if age_ms > DEAD_LETTERS_NEW_MS:
+            return
+        self._new_dead_letters.names.add(name)
+        if self._new_dead_letters.is_among_worst(name, ready):
             executor = machine.executor
             origin_queue = executor.queues.by_name.get(letter.origin, _EMPTY)
             # Whether this is the dead-letter queue of the queue in which the letter first failed.
@@ -270,6 +300,6 @@ class NoteFinder:
             *self._losing.notes(),
             *self._new_dead_letters.notes(),
             *self._no_consumer.notes(),
-            *self._long_job.notes(),
+            *self._long_job_notes.notes(),
             *self._paused.notes(),
         ]

@@ -4,8 +4,8 @@ A scan visits each queue once, a few in each step, so that no turn of the loop t
 other client waits for the machine. Queues may come and go meanwhile. At the end the chosen queues
 are counted again, so that their rows describe a single moment.
 
-A queue's *counts* are its current sizes, and its *events* say how often rare things happened, such
-as expiries. A queue *vanishes* when it becomes empty: the machine moves it from `queues.by_name` to
+A queue's *counts* are the tuple from `counts_of`. Its *events* say how often rare things happened,
+such as expiries. A queue *vanishes* when it is empty: the machine moves it from `queues.by_name` to
 `queues.gone`, and keeps only its counters. Queues that vanished recently are listed too. Otherwise
 a queue that is emptied again and again would seldom be seen, and its events never. Names that have
 only a schedule or a subscription are also listed, although the machine stores no Queue for them.
@@ -22,7 +22,8 @@ first page of an unfiltered scan also has the largest queues, and *notes* on que
 from collections.abc import Sequence
 from itertools import chain
 
-from raftnet.machine.contents.eventcounts import NO_EVENTS, numbers
+from raftnet.machine.contents.eventcounts import NO_EVENTS
+from raftnet.machine.contents.eventcounts import numbers as derive_event_columns
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.contents.settings import DEAD_LETTER_ENDING
 from raftnet.machine.machine import Machine
@@ -47,10 +48,10 @@ from raftnet.wire.statistics import (
 )
 
 QUEUES_A_STEP = 250  # a step takes about 0.4 ms
-_SUMMABLE = 6  # this many of QUEUE_COLUMNS, from the first, can be summed over queues
+_SIZE_COUNT = 6  # the counts and QUEUE_COLUMNS both begin with this many current sizes
 _ALL_COLUMNS = (
     "queues",
-    *QUEUE_COLUMNS[:_SUMMABLE],
+    *QUEUE_COLUMNS[:_SIZE_COUNT],
     *EVENT_COLUMNS,
     BEHIND,
     DEAD_READY,
@@ -68,8 +69,8 @@ _Key = tuple[int, int, bytes]
 def counts_of(queue: Queue) -> tuple[int, ...]:
     """Return the numbers of a queue that can be summed over many queues.
 
-    The first six (_SUMMABLE) are columns of the queue's row. `_event_columns` derives the numbers
-    of enqueues and deliveries from the next three. The last is the messages that wait in a group.
+    The first six are current sizes. `_event_columns` derives the numbers of enqueues and deliveries
+    from the next three. The last is the number of messages that wait behind others of their group.
     """
     leased = delayed = behind = waiters = 0
     if queue.leased is not None:
@@ -87,8 +88,9 @@ def counts_of(queue: Queue) -> tuple[int, ...]:
         leased,
         delayed,
         waiters,
-        queue.size_bytes + queue.away_bytes,  # of all messages
-        # The growth of the held and of the leased messages since counting began.
+        queue.size_bytes + queue.away_bytes,  # of the ready messages plus all others
+        # The change in the number of all messages, and of leased ones, since this node began to
+        # count the queue's events.
         ready + leased + delayed + behind - queue.held_before,
         leased - queue.leased_before,
         queue.done,  # the messages that were dequeued for good or acknowledged
@@ -100,43 +102,49 @@ def _measure(name: bytes, queue: Queue) -> tuple[tuple[int, ...], list[int] | No
     """Return a queue's counts and its events. None means that it has no events.
 
     A Celery health check uses a temporary reply queue, and should leave no trace in the totals. So
-    such a queue reports no events, and zeros for the three counts from which events are derived.
+    such a queue reports no events, and no enqueues or deliveries.
     """
     counts = counts_of(queue)
     if is_celery_replies(name):
-        return (*counts[:_SUMMABLE], *_NO_EVENT_COUNTS, counts[-1]), None
+        # Keep the sizes, and zero the three counts between them, which describe past traffic.
+        waiting_in_groups = counts[-1]
+        return (*counts[:_SIZE_COUNT], *_NO_EVENT_COUNTS, waiting_in_groups), None
     return counts, queue.events
 
 
-def dead_letters_of(name: bytes, queue: Queue, machine: Machine) -> int:
+def _count_dead_letters(name: bytes, queue: Queue, machine: Machine) -> int:
     """Return the number of messages in this queue's dead-letter queue."""
     executor = machine.executor
-    dead = executor.queues.by_name.get(executor.deliveries.dead_letters_of(name, queue))
+    dead_name = executor.deliveries.dead_letters_of(name, queue)
+    dead = executor.queues.by_name.get(dead_name)
     if dead is None:
         return 0
     return dead.held()
 
 
-def _owner(name: bytes, machine: Machine) -> bytes:
+def _folded_name(name: bytes, machine: Machine) -> bytes:
     """Return NAME if `name` is NAME.dead and receives NAME's dead letters; else return `name`."""
     owner = name.removesuffix(DEAD_LETTER_ENDING)
-    if owner == name or not owner or owner.endswith(DEAD_LETTER_ENDING):
+    if owner == name or not owner:
+        return name
+    if owner.endswith(DEAD_LETTER_ENDING):  # by default, NAME.dead has no dead-letter queue itself
         return name
     executor = machine.executor
     queue = executor.queues.by_name.get(owner, _EMPTY)
-    if executor.deliveries.dead_letters_of(owner, queue) == name:
+    dead_name = executor.deliveries.dead_letters_of(owner, queue)  # settings may name another one
+    if dead_name == name:
         return owner
     return name
 
 
 def _is_active(queue: Queue, now_ms: int) -> bool:
-    """Return whether a queue has leases, or was recently filled or consumed. Consumers that never
-    got a message do not count."""
+    """Return whether a queue has leases, or has recently received or delivered messages."""
     if queue.leased:
         return True
     consumed_ms = 0
-    if queue.done or queue.events:  # something has happened to a message, not only empty dequeues
-        consumed_ms = queue.used_ms
+    # Consumers that never got a message do not count. `done` is the number of consumed messages.
+    if queue.done or queue.events:
+        consumed_ms = queue.used_ms  # the time of the last dequeue, or end of a lease or wait
     last_ms = max(queue.sent[-1], consumed_ms)  # `sent` ends with the time of the last enqueue
     if last_ms > 0 and now_ms - last_ms <= RECENT_MS:
         return True
@@ -173,11 +181,12 @@ def _sort_value(number: int) -> int:
 class QueuePage:
     """The scan for one page. Call `go_on` until it returns False, and then `tables`.
 
-    `limit` is the most queues on the page, and `now_ms` is the replicated time.
+    `page` is the client's query: the filters, the sort column (`order`), and the end of the
+    previous page. `limit` is the most queues on the page, and `now_ms` is the replicated time.
     """
 
     def __init__(self, page: Page, limit: int, now_ms: int):
-        self._page = page
+        self._query = page
         self._limit = limit
         self._now_ms = now_ms
         self._column: int | None = None  # the index of the sort column; None: sort by name
@@ -187,8 +196,8 @@ class QueuePage:
         self._names: list[bytes] | None = None  # of all queues when the scan began
         self._next_position = 0  # in `_names`
 
-        # The candidates for the page: the best at the last `_keep_best`, and those found since.
-        self._best: list[_Key] = []
+        # The sort keys of the queues that may be on the page. `_keep_best` drops the surplus.
+        self._candidate_keys: list[_Key] = []
         self._worst: _Key | None = None  # a queue that sorts after this cannot be on the page
         self._after: _Key | None = None  # the last queue of the previous page
 
@@ -196,18 +205,19 @@ class QueuePage:
         self._count = 0
         self._sums: Sequence[int] = counts_of(_EMPTY)
         self._events: Sequence[int] = NO_EVENTS
-        self._dead_ready = 0
-        self._paused = 0
-        self._configured_dead: set[bytes] = set()  # the dead-letter queues that settings name
+        self._dead_ready = 0  # the ready messages in dead-letter queues with the default name
+        self._paused_count = 0
+        self._dead_names_in_settings: set[bytes] = set()  # of dead-letter queues
 
         self._seen: set[bytes] = set()  # the names visited so far; used only with `fold_dead`
-        # Whether this is the first page of an unfiltered scan.
+        # Whether this is the first page of a scan without filters and without `fold_dead`. Only
+        # that page has notes and the largest queues. `part` filters names by a substring.
         self.is_whole = not (
             page.prefix or page.part or page.has_ready or page.after or page.fold_dead
         )
-        self._finder: NoteFinder | None = None
+        self._note_finder: NoteFinder | None = None
         if self.is_whole:
-            self._finder = NoteFinder(now_ms)
+            self._note_finder = NoteFinder(now_ms)
         self._largest = LargestQueues()
 
     def go_on(self, machine: Machine) -> bool:
@@ -217,40 +227,42 @@ class QueuePage:
         start = self._next_position
         self._next_position += QUEUES_A_STEP
         names = self._matching(self._names[start : self._next_position])
-        if self._page.fold_dead:
-            # Replace each NAME.dead by NAME, and filter again. Filtering before this step is safe,
-            # because NAME.dead passes the filters whenever NAME does.
-            owners: dict[bytes, None] = {}  # an ordered set
+        if self._query.fold_dead:
+            # Replace NAME.dead by NAME if it gets NAME's dead letters, and filter again. The first
+            # filtering has lost nothing, because NAME.dead passes the filters whenever NAME does.
+            folded: dict[bytes, None] = {}  # an ordered set
             for name in names:
                 if name.endswith(DEAD_LETTER_ENDING):
-                    owners[_owner(name, machine)] = None
+                    folded[_folded_name(name, machine)] = None
                 else:
-                    owners[name] = None
-            names = self._matching([name for name in owners if name not in self._seen])
+                    folded[name] = None
+            names = self._matching([name for name in folded if name not in self._seen])
             self._seen.update(names)
         self._visit(names, machine)
         return self._next_position < len(self._names)
 
     def _matching(self, names: list[bytes]) -> list[bytes]:
-        """Return the names that pass the page's name filters."""
-        prefix = self._page.prefix
-        part = self._page.part
+        """Return the names that pass the query's name filters."""
+        prefix = self._query.prefix
+        substring = self._query.part
         if prefix:
             names = [name for name in names if name.startswith(prefix)]
-        if part:
-            names = [name for name in names if part in name]
+        if substring:
+            names = [name for name in names if substring in name]
         return names
 
     def _begin(self, machine: Machine) -> list[bytes]:
         """Start the scan, and return the names of all queues that may be listed."""
-        page = self._page
+        query = self._query
         executor = machine.executor
         queues = executor.queues
-        if page.after:
+        if query.after:
             self._after = self._previous_page_end(machine)
-        if page.has_ready:  # only queues with ready messages are wanted, and these must exist
+        wants_only_ready = query.has_ready
+        if wants_only_ready:  # vanished queues are empty, so they count neither as rows nor in sums
             return list(queues.by_name)
-        if not (page.prefix or page.part):
+        has_name_filter = query.prefix or query.part
+        if not has_name_filter:
             # The totals include queues that vanished long ago. `forgotten` has their summed counts.
             self._add_to_sums([counts_of(queues.forgotten)], [queues.forgotten.events])
         subscribed_or_scheduled = {
@@ -260,25 +272,30 @@ class QueuePage:
         return [*queues.gone, *queues.by_name, *without_queue]
 
     def _previous_page_end(self, machine: Machine) -> _Key:
-        """Return the sort key of the queue `page.after`, which ended the previous page."""
-        page = self._page
-        number = page.after_number if page.order else 0  # its value in the sort column back then
-        queue = machine.executor.queues.by_name.get(page.after)
-        if page.order == OLDEST_READY_MS and queue is not None:
-            # All messages have become older since the previous page, so use the current age.
+        """Return the sort key of the queue that ended the previous page."""
+        query = self._query
+        name = query.after
+        sort_column = query.order  # "": by name
+        number = 0
+        if sort_column:
+            number = query.after_number  # the queue's value in that column on the previous page
+        queue = machine.executor.queues.by_name.get(name)
+        if sort_column == OLDEST_READY_MS and queue is not None:
+            # All messages have become older since the previous page, so use the current age. If
+            # the oldest message has left meanwhile, the old age still marks the end of that page.
             number = max(number, _sort_value(oldest_ready_ms(queue, self._now_ms)))
-        queue = queue or self._absent_queue(page.after, machine) or _EMPTY
-        return -number, self._tie_rank(page.after, queue, machine), page.after
+        queue = queue or self._absent_queue(name, machine) or _EMPTY
+        return -number, self._tie_rank(name, queue, machine), name
 
     def _absent_queue(self, name: bytes, machine: Machine) -> Queue | None:
         """Return an empty queue for a name that is listed although no such queue exists.
 
         Return None if the name is not listed.
         """
-        queue = _stand_in(name, machine, hides_deleted=self._page.fold_dead)
+        queue = _stand_in(name, machine, hides_deleted=self._query.fold_dead)
         if (
             queue is None
-            and self._page.fold_dead
+            and self._query.fold_dead
             and name + DEAD_LETTER_ENDING in machine.executor.queues.by_name
         ):
             return _EMPTY  # the row stands for its dead-letter queue
@@ -296,7 +313,7 @@ class QueuePage:
         if not self._breaks_ties:
             return 0
         has_vanished = name in machine.executor.queues.gone
-        if self._page.fold_dead:
+        if self._query.fold_dead:
             # A queue whose consumers keep up vanishes after each message, and must keep its place.
             if _is_active(queue, self._now_ms):
                 rank = 0
@@ -304,7 +321,7 @@ class QueuePage:
                 rank = 1
             else:
                 rank = 2
-            if not dead_letters_of(name, queue, machine):
+            if not _count_dead_letters(name, queue, machine):
                 rank += 3
             return rank
         if not has_vanished:
@@ -314,19 +331,20 @@ class QueuePage:
         return 3
 
     def _hides(self, name: bytes, queue: Queue, machine: Machine) -> bool:
-        """Return whether to leave this queue, which is one of Celery's own, out of the list.
-
-        The dashboard shows it only if it has a backlog or dead letters. Other pages hide it only
-        after it has vanished.
-        """
-        if self._page.fold_dead:
+        """Return whether to leave this queue, which is one of Celery's own, out of the list."""
+        is_for_dashboard = self._query.fold_dead
+        if is_for_dashboard:
             has_backlog = oldest_ready_ms(queue, self._now_ms) >= BACKLOG_MS
-            return not has_backlog and not dead_letters_of(name, queue, machine)
-        if name not in machine.executor.queues.gone:
+            needs_attention = has_backlog or _count_dead_letters(name, queue, machine)
+            return not needs_attention
+        has_vanished = name in machine.executor.queues.gone
+        if not has_vanished:
             return False
-        # A reply queue is used only briefly. But a queue for Celery's commands or events vanishes
-        # between any two messages, so it stays listed while it is active.
-        return is_celery_replies(name) or not _is_active(queue, self._now_ms)
+        if is_celery_replies(name):  # a reply queue is used only briefly, and will not come back
+            return True
+        # A queue for Celery's commands or events vanishes between any two messages, so it stays
+        # listed while it is active.
+        return not _is_active(queue, self._now_ms)
 
     def _visit(self, names: list[bytes], machine: Machine) -> None:
         """Add these queues to the totals and the notes, and keep those that may be on the page.
@@ -336,11 +354,11 @@ class QueuePage:
         """
         queues = machine.executor.queues
         column = self._column
-        only_ready = self._page.has_ready
+        only_ready = self._query.has_ready  # a filter: list only queues with ready messages
         breaks_ties = self._breaks_ties
         all_counts = []
         all_events = []
-        listed_queues = []
+        candidates_for_largest = []
         for name in names:
             queue = queues.by_name.get(name) or self._absent_queue(name, machine)
             if queue is None:
@@ -354,7 +372,7 @@ class QueuePage:
             # A hidden queue counts only for the sums.
             is_hidden = False
             if is_celery_internal(name):
-                counts, events = _measure(name, queue)
+                counts, events = _measure(name, queue)  # leaves out the traffic of health checks
                 is_hidden = self._hides(name, queue, machine)
             all_counts.append(counts)
             all_events.append(events)
@@ -362,18 +380,18 @@ class QueuePage:
                 continue
 
             self._count += 1
-            if self._finder is not None:
-                self._finder.check(name, queue, ready, machine)
-                listed_queues.append((name, queue))
-            if name.endswith(DEAD_LETTER_ENDING) and _owner(name, machine) != name:
-                self._dead_ready += ready
+            if self._note_finder is not None:  # this page also has notes and the largest queues
+                self._note_finder.check(name, queue, ready, machine)
+                candidates_for_largest.append((name, queue))
+            if name.endswith(DEAD_LETTER_ENDING) and _folded_name(name, machine) != name:
+                self._dead_ready += ready  # it is another queue's default dead-letter queue
             if queue.settings is not None:
-                self._paused += queue.settings.paused  # the setting is 0 or 1
-                self._configured_dead.add(queue.settings.dead_letter)
+                self._paused_count += queue.settings.paused  # the setting is 0 or 1
+                self._dead_names_in_settings.add(queue.settings.dead_letter)
 
-            if column is None:
+            if column is None:  # the list is sorted by name
                 number = 0
-            elif column < _SUMMABLE:
+            elif column < _SIZE_COUNT:  # the first columns are the first counts
                 number = counts[column]
             else:
                 number = _sort_value(self._row(name, queue, machine)[column])
@@ -384,11 +402,11 @@ class QueuePage:
             if self._worst is not None and key >= self._worst:
                 continue
             if self._after is None or key > self._after:
-                self._best.append(key)
+                self._candidate_keys.append(key)
 
         self._add_to_sums(all_counts, all_events)
-        self._largest.add(listed_queues)
-        if len(self._best) > 2 * self._limit:
+        self._largest.add(candidates_for_largest)
+        if len(self._candidate_keys) > 2 * self._limit:
             self._keep_best()
 
     def _add_to_sums(self, counts: list[tuple[int, ...]], events: list[list[int] | None]) -> None:
@@ -399,33 +417,34 @@ class QueuePage:
 
     def _keep_best(self) -> None:
         """Sort the candidates, and drop those that do not fit on the page."""
-        self._best.sort()
-        if len(self._best) >= self._limit:
-            del self._best[self._limit :]
-            self._worst = self._best[-1]
+        self._candidate_keys.sort()
+        if len(self._candidate_keys) >= self._limit:
+            del self._candidate_keys[self._limit :]
+            self._worst = self._candidate_keys[-1]
 
     def _row(self, name: bytes, queue: Queue, machine: Machine) -> tuple[int, ...]:
         """Return a queue's statistics, in the order of QUEUE_COLUMNS."""
         counts, events = _measure(name, queue)
         return (
-            *counts[:_SUMMABLE],
-            dead_letters_of(name, queue, machine),
+            *counts[:_SIZE_COUNT],  # the current sizes, such as the ready messages
+            _count_dead_letters(name, queue, machine),
             oldest_ready_ms(queue, self._now_ms),
             *_event_columns(counts, events or NO_EVENTS, machine),
-            counts[-1],  # BEHIND
+            counts[-1],  # the messages that wait behind others of their group
             int(is_paused(queue)),
         )
 
-    def _other_dead_ready(self, machine: Machine) -> int:
+    def _custom_dead_ready(self, machine: Machine) -> int:
         """Return the number of ready messages in the dead-letter queues with custom names.
 
-        Those with the default name, NAME.dead, are counted in `_dead_ready` instead.
+        Settings may also name the default, NAME.dead, but `_dead_ready` has counted that already.
         """
         by_name = machine.executor.queues.by_name
+        # `_folded_name` changes a name only if it is such a default.
         return sum(
             by_name[name].ready()
-            for name in self._configured_dead
-            if name in by_name and _owner(name, machine) == name
+            for name in self._dead_names_in_settings
+            if name in by_name and _folded_name(name, machine) == name
         )
 
     def tables(self, machine: Machine) -> list[Table]:
@@ -433,7 +452,7 @@ class QueuePage:
         self._keep_best()
         queues = machine.executor.queues
         rows = []
-        for _, _, name in self._best:
+        for _, _, name in self._candidate_keys:
             queue = queues.by_name.get(name) or self._absent_queue(name, machine)
             if queue is not None:
                 rows.append((name, self._row(name, queue, machine)))
@@ -441,7 +460,7 @@ class QueuePage:
         # The numbers may have changed since the queues were visited, so sort the rows again.
         column = self._column
         if column is not None:
-            tie_ranks = {name: rank for _, rank, name in self._best}
+            tie_ranks = {name: rank for _, rank, name in self._candidate_keys}
 
             def sort_key(row: tuple[bytes, tuple[int, ...]]) -> _Key:
                 name, values = row
@@ -451,19 +470,19 @@ class QueuePage:
 
         totals = (
             self._count,
-            *self._sums[:_SUMMABLE],
+            *self._sums[:_SIZE_COUNT],
             *_event_columns(self._sums, self._events, machine),
-            self._sums[-1],  # BEHIND
+            self._sums[-1],  # the messages that wait behind others of their group
             self._dead_ready,
-            self._paused,
-            self._other_dead_ready(machine),
+            self._paused_count,
+            self._custom_dead_ready(machine),
         )
         tables = [
             Table(QUEUES, QUEUE_COLUMNS, rows),
             Table(ALL_QUEUES, _ALL_COLUMNS, [(b"", totals)]),
         ]
-        if self._finder is not None:
-            tables += note_tables(self._finder.notes())
+        if self._note_finder is not None:  # this is the first page of an unfiltered scan
+            tables += note_tables(self._note_finder.notes())
             tables.append(self._largest.table())
         return tables
 
@@ -472,8 +491,9 @@ def _event_columns(
     counts: Sequence[int], events: Sequence[int], machine: Machine
 ) -> tuple[int, ...]:
     """Return the values of EVENT_COLUMNS. `counts` is a result of `counts_of`, or a sum of them."""
-    if not machine.executor.queues.is_counting:  # the counts mean nothing yet
+    if not machine.executor.queues.is_counting:  # this node has not begun to count events yet
         return (0,) * len(EVENT_COLUMNS)
-    # By how much the held and the leased messages have grown, and how many were completed.
-    held, leased, done = counts[_SUMMABLE:-1]
-    return numbers(held, leased, done, events)
+    # Three counts follow the sizes. Since counting began: the change in the number of all messages,
+    # the change in the number of leased ones, and the number of completed ones.
+    message_growth, lease_growth, completed = counts[_SIZE_COUNT:-1]
+    return derive_event_columns(message_growth, lease_growth, completed, events)

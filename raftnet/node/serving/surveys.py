@@ -90,6 +90,7 @@ def _consumers(machine: Machine, wanted: bytes, prefix: bytes) -> Scan:
     """Return the table of the consumers that hold a lease or wait in the queue `wanted`.
 
     If `wanted` is b"", search all queues. Only queues whose names start with `prefix` count.
+    A queue is read between two yields, so only its first _SLICE leases and waiters are examined.
     """
     executor = machine.executor
     names = [wanted] if wanted else list(executor.queues.by_name)
