@@ -24,7 +24,7 @@ class Backlog:
     def __init__(self, state: NodeState) -> None:
         self._state = state
         self._config = state.config.snapshot
-        self._saved_bytes = 0  # the size of the live pages when the last snapshot was ordered
+        self._bytes_in_snapshot = 0  # the size of the pages that the newest snapshot refers to
         self._seen_index = 0  # the applied index at the last update
         self._next_page = 0  # the index of the snapshot's next page to verify
         self._next_verify_ms = 0  # when the next pages may be verified
@@ -45,7 +45,11 @@ class Backlog:
 
     @property
     def paged_bytes(self) -> int:
-        """The bytes that the next snapshot need not write, because it can refer to their pages."""
+        """The bytes that the next snapshot need not write, because it can refer to their pages.
+
+        The result is 0 while a snapshot must copy the pages: in an old cluster, or until all page
+        files have their permanent names.
+        """
         pages = self._state.pages
         if pages is not None and self.may_refer():
             return pages.live_bytes
@@ -53,24 +57,24 @@ class Backlog:
 
     def saved(self, size: int) -> None:
         """Note that the newest snapshot refers to `size` bytes of pages."""
-        self._saved_bytes = size
+        self._bytes_in_snapshot = size
         self.wants_snapshot = False
 
     def update(self, snapshot: SnapshotFile | None, cost_bytes: int) -> None:
         """Update `wants_snapshot`, and verify some pages of the current snapshot.
 
-        `cost_bytes` is the work of taking a snapshot, as a number of bytes. The pages written since
-        the last one must exceed half of that, so that the cost of snapshots stays proportional to
-        the load. A node with little load takes the snapshot earlier.
+        `cost_bytes` is the work of taking a snapshot, as the size of an equivalent file. A snapshot
+        is wanted only if the pages that are newer than the last snapshot exceed half of that size.
+        So the cost of snapshots stays proportional to the load.
         """
         state = self._state
-        # `bytes_behind` is the size of the log after that entry: its growth since the last update.
-        is_quiet = state.store.bytes_behind(self._seen_index) < _QUIET_BYTES
+        log_growth_bytes = state.store.bytes_behind(self._seen_index)  # since the last update
         self._seen_index = state.machine.applied_index
-        unsaved_bytes_max = max(self._config.log_bytes_min, cost_bytes // 2)
-        if is_quiet:
-            unsaved_bytes_max //= _QUIET_DIVISOR
-        self.wants_snapshot = self.paged_bytes - self._saved_bytes > unsaved_bytes_max
+        # The smallest log that is worth a snapshot is also the minimum for new pages.
+        new_bytes_max = max(self._config.log_bytes_min, cost_bytes // 2)
+        if log_growth_bytes < _QUIET_BYTES:  # a node with little load takes the snapshot earlier
+            new_bytes_max //= _QUIET_DIVISOR
+        self.wants_snapshot = self.paged_bytes - self._bytes_in_snapshot > new_bytes_max
         if snapshot is not None and snapshot.pages and self._state.now_ms >= self._next_verify_ms:
             self._verify_some(snapshot)
 

@@ -35,7 +35,7 @@ class Capture:
 
         Raises StorageError if the node may try again, and DamagedError if it must stop.
         """
-        order = self.order
+        order = self.order  # the request for this snapshot: its file name and its last entry
         write_snapshot(
             disk,
             order.name,
@@ -67,7 +67,7 @@ def sync_pages(disk: Disk, numbers: set[int]) -> None:
     handles = []
     try:
         for number in sorted(numbers):
-            handles.append(disk.open(file_name(number), make=False))  # to close
+            handles.append(disk.open(file_name(number), make=False))  # the file must exist
         try:
             for handle in handles:
                 disk.sync(handle)

@@ -31,20 +31,21 @@ class Receiver:
     def __init__(self, state: NodeState) -> None:
         self._state = state
         self._config = state.config.snapshot
-        self._building: Iterator[int] | None = None  # the steps of the running load
+        self._loading: Iterator[int] | None = None  # yields the bytes of each step
         # A loaded snapshot that is not installed yet: its metadata, its machine, and its pages.
         self._built: tuple[SnapshotMeta, Machine, list[Place]] | None = None
         self._freeing: Iterator[None] | None = None  # the steps that free the replaced machine
-        self.pinned_index = 0  # of the snapshot whose pages must stay until it is installed
+        # The last log index of that snapshot, or 0. Its pages on disk must not be released.
+        self.pinned_index = 0
 
     @property
     def is_busy(self) -> bool:
         """Whether work is left, so that the next turn should follow at once."""
-        return self._building is not None or self._freeing is not None
+        return self._loading is not None or self._freeing is not None
 
     def received(self, identity: SnapshotId) -> None:
         """Start loading a snapshot whose last bytes have arrived. `go_on` does the work."""
-        self._building = self._build(identity)
+        self._loading = self._build(identity)
 
     def go_on(self) -> None:
         """Do one slice of freeing the replaced machine, and one of loading the new one."""
@@ -52,7 +53,7 @@ class Receiver:
             is_freed = next(self._freeing, True)  # each step yields None, so True is the end
             if is_freed:
                 self._freeing = None
-        self._building = self._run_slice(self._building)
+        self._loading = self._run_slice(self._loading)
 
     def _run_slice(self, work: Iterator[int] | None) -> Iterator[int] | None:
         """Advance `work`, which yields the bytes of each step, by about `slice_bytes`.
@@ -98,26 +99,27 @@ class Receiver:
             if state.stop_reason:  # that check has found this release too old for the snapshot
                 return
             places: list[Place] = []
-            pages = state.pages
-            for offset, head, piece in file.blocks():
+            page_files = state.pages  # None if this node keeps no bodies on disk
+            # Each block of the file has a header and one piece of the state, which may be a page.
+            for offset, header, piece in file.blocks():
                 if not raft.wants_snapshot(identity):
                     return
                 # Once only pages are left, and they are a large share of the file, leave them all
                 # in the file and only record their places.
-                if places or (
-                    loader.awaits_pages
-                    and pages is not None
-                    and 1 - offset / meta.size >= pages.RECEIVED_SHARE_MIN
-                ):
-                    places.append(file.page_place(offset, head, piece))
+                stays_in_file = bool(places)  # true if the previous piece has stayed
+                if not stays_in_file and loader.awaits_pages and page_files is not None:
+                    remaining_share = 1 - offset / meta.size
+                    stays_in_file = remaining_share >= page_files.RECEIVED_SHARE_MIN
+                if stays_in_file:
+                    places.append(file.page_place(offset, header, piece))
                 else:
                     loader.feed(piece)
                 yield len(piece)
             if not raft.wants_snapshot(identity):  # a newer snapshot may be overwriting the file
                 return
-            if places and pages is not None:
+            if places and page_files is not None:
                 # Turn the received file into a page file, and give its pages to the machine.
-                extents = pages.take_over(RECEIVED_NAME, meta.index, places)
+                extents = page_files.take_over(RECEIVED_NAME, meta.index, places)
                 places = [extent.place for extent in extents]
                 loader.adopt(extents)
             machine = loader.finish()
@@ -130,22 +132,22 @@ class Receiver:
             if file is not None:
                 file.close()
         if raft.snapshot_received(meta):
-            self._forget_built()
+            self._forget_loaded()
             self._built = meta, machine, places
             self.pinned_index = meta.index  # keep its pages until it is installed
 
     def forget_up_to(self, index: int) -> None:
         """Drop the received snapshot if the current one, which ends at `index`, is not older."""
         if index >= self.pinned_index:  # the received snapshot ends at `pinned_index`
-            self._forget_built()
+            self._forget_loaded()
 
-    def _forget_built(self) -> None:
-        """Free the snapshot that is loaded but not installed, if there is one."""
+    def _forget_loaded(self) -> None:
+        """Free `_built`, the snapshot that is loaded but not installed, if there is one."""
         if self._built is not None:
             _, machine, _ = self._built
             self._discard(machine)
         self._built = None
-        self.pinned_index = 0
+        self.pinned_index = 0  # its pages on disk may be released
 
     def _discard(self, machine: Machine) -> None:
         """Free a machine that was not installed.
@@ -165,6 +167,7 @@ class Receiver:
         old_machine = self._state.machine
         steps = dismantle(old_machine, self._config.slice_messages)
         if old_machine.is_lent:  # the background thread still uses it, so free it there afterwards
+            # A deque without capacity runs the generator to its end, and stores nothing.
             self._state.background.run(lambda: deque(steps, maxlen=0))
         else:
             self._freeing = steps  # `go_on` runs them

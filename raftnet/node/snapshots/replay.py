@@ -24,10 +24,10 @@ class Replay:
     def __init__(self, state: NodeState, index: int) -> None:
         self._state = state
         self._config = state.config.snapshot
-        self._commands_at_snapshot = (
-            self._count_commands()
-        )  # the count when the last snapshot was ordered
+        # The count that the newest snapshot covers. At present, that is the machine's whole state.
+        self._commands_at_snapshot = self._count_commands()
         self._checked_index = index  # of the last snapshot that is known to load
+        # Only a newer snapshot is checked. The first check may come before the usual interval ends.
         self._next_check_ms = state.now_ms + self._config.check_ms // _SOON_DIVISOR
         self.failure = ""  # why the last check failed, as a text for people
         self.wants_snapshot = False
@@ -45,16 +45,15 @@ class Replay:
     def update(self, index: int, cost_bytes: int) -> None:
         """Set `wants_snapshot` if many commands follow the current snapshot, which ends at `index`.
 
-        `cost_bytes` is the work of taking a snapshot, as a number of bytes. The log after `index`
-        must also be a multiple of that, so that snapshots cost only a share of the load.
+        `cost_bytes` is the work of taking a snapshot, as the size of an equivalent file. The log
+        after `index` must also be several times larger, so that snapshots are a share of the load.
         """
-        # An operator who allows a large log (--snapshot-after) also allows more commands.
+        # `log_bytes_min` is the option --snapshot-after. A larger value also allows more commands.
         commands_max = max(self._config.commands_max, self._config.log_bytes_min // _COMMAND_BYTES)
-        if (
-            self._count_commands() - self._commands_at_snapshot > commands_max
-            and self._state.store.bytes_behind(index) > self._config.log_per_snapshot * cost_bytes
-        ):
-            self.wants_snapshot = True
+        if self._count_commands() - self._commands_at_snapshot > commands_max:
+            log_bytes_after_index = self._state.store.bytes_behind(index)
+            if log_bytes_after_index > self._config.log_per_snapshot * cost_bytes:
+                self.wants_snapshot = True
 
     def needs_check(self, index: int) -> bool:
         """Return whether the snapshot at `index` should be checked now."""

@@ -19,17 +19,22 @@ class Scrub:
         self._state = state
         self._config = state.config.snapshot
         # The running scrub. It yields the size of each block or record that it has read.
-        self._steps: Iterator[int] | None = None
-        self._due_ms = state.now_ms + self._config.check_ms
+        self._running_scrub: Iterator[int] | None = None
+        self._next_slice_ms = state.now_ms + self._config.check_ms
 
     def start(self) -> None:
         """Read the files now, unless that is happening already."""
-        self._due_ms = self._state.due_ms = 0  # the scrub and the node's next turn are due at once
+        self._next_slice_ms = 0
+        self._state.due_ms = 0  # run the node's next turn at once
 
     def doubted(self, identity: SnapshotId) -> None:
         """Start a scrub if a follower has rejected this node's current snapshot as damaged."""
         current = self._state.store.snapshot
-        if self._steps is None and current is not None and current.meta.identity == identity:
+        if (
+            self._running_scrub is None
+            and current is not None
+            and current.meta.identity == identity
+        ):
             self._state.actions.say(
                 "install",
                 "a follower rejected the snapshot up to entry %d: verifying this node's copy",
@@ -41,23 +46,23 @@ class Scrub:
     def tick(self) -> None:
         """Read a slice if one is due."""
         state = self._state
-        if state.now_ms >= self._due_ms:
+        if state.now_ms >= self._next_slice_ms:
             self._read_slice()
-        if self._steps is not None:  # a scrub is running, so wake the node for its next slice
-            state.due_ms = min(state.due_ms, self._due_ms)
+        if self._running_scrub is not None:  # wake the node for the next slice
+            state.due_ms = min(state.due_ms, self._next_slice_ms)
 
     def _read_slice(self) -> None:
         """Read about `slice_bytes`, and set the time of the next slice or the next scrub."""
-        if self._steps is None:
-            self._steps = self._read_files()
+        if self._running_scrub is None:
+            self._running_scrub = self._read_files()
         left_bytes = self._config.slice_bytes
-        for size in self._steps:
+        for size in self._running_scrub:
             left_bytes -= size
             if left_bytes <= 0:
-                self._due_ms = self._state.now_ms + _PAUSE_MS
+                self._next_slice_ms = self._state.now_ms + _PAUSE_MS
                 return
-        self._steps = None
-        self._due_ms = self._state.now_ms + self._config.check_ms
+        self._running_scrub = None
+        self._next_slice_ms = self._state.now_ms + self._config.check_ms
 
     def _read_files(self) -> Iterator[int]:
         """Read the snapshot and then the log, and yield the size of each block or record."""

@@ -22,19 +22,19 @@ _ANY_BYTES = 1 << 62  # no limit on the size of a listing
 
 # Sums one slice of the items after a name. Returns the sum, and the name after which the next slice
 # begins, or b"" if this was the last slice.
-_Slice = Callable[[Machine, bytes], tuple[int, bytes]]
+_SumSlice = Callable[[Machine, bytes], tuple[int, bytes]]
 
 
 class _Sum:
-    """A total that is computed in passes of several slices."""
+    """A total over all queues or keys. The function `sum_slice` sums one slice of them."""
 
-    def __init__(self, sum_slice: _Slice) -> None:
+    def __init__(self, sum_slice: _SumSlice) -> None:
         self._sum_slice = sum_slice
-        self._complete = 0  # the result of the last pass
+        self._last_total = 0  # the result of the last pass
         self._partial = 0  # the sum so far of the running pass
         self._after = b""  # where the running pass continues; empty between passes
-        self._version: object = None  # of the items, when the last pass began
-        self.is_known = False
+        self._version: object = None  # what `update` was given when the last pass began
+        self.is_known = False  # whether a pass has finished
 
     def update(self, machine: Machine, version: object) -> int:
         """Add the next slice, and return the total.
@@ -44,15 +44,15 @@ class _Sum:
         """
         if not self._after:  # no pass is running
             if version == self._version:
-                return self._complete
+                return self._last_total
             self._version = version
             self._partial = 0
         size, self._after = self._sum_slice(machine, self._after)
         self._partial += size
         if not self._after:  # that was the last slice
-            self._complete = self._partial
+            self._last_total = self._partial
             self.is_known = True
-        return max(self._complete, self._partial)
+        return max(self._last_total, self._partial)
 
 
 class StateSize:
@@ -74,24 +74,23 @@ class StateSize:
         executor = machine.executor
         sessions = machine.sessions
         small_items = len(executor.kv.by_key) + len(sessions.by_id) + len(sessions.closed)
-        # Deduplication ids, queues with settings, and leases.
-        special_items = (
-            executor.dedup_count + executor.configured + len(executor.leases.by_delivery)
-        )
+        # Deduplication ids, queues with settings, and leases. Each counts as a special message.
+        larger_items = executor.dedup_count + executor.configured + len(executor.leases.by_delivery)
         parcel_bytes = 0  # the data that is moving to or from another shard
         for parcel in (machine.shards.parcel, *machine.shards.incoming.values()):
             if parcel:
                 parcel_bytes += sum(map(len, parcel.chunks))
+        # A sum begins a new pass only if its `version` has changed.
         if executor.pager.has_pages:  # some message bodies have been moved to disk
-            self.messages = self._messages.update(machine, machine.applied_index)
+            self.messages = self._messages.update(machine, version=machine.applied_index)
         self.bytes = (
-            self._queues.update(machine, machine.applied_index)
-            + self._keys.update(machine, (executor.kv.version, len(executor.kv.by_key)))
-            + executor.kv.packed.data_bytes  # the results of jobs that `_sum_keys` leaves out
+            self._queues.update(machine, version=machine.applied_index)
+            + self._keys.update(machine, version=(executor.kv.version, len(executor.kv.by_key)))
+            + executor.kv.packed.data_bytes  # jobs' results, which are not in the sum of keys
             + parcel_bytes
             + sessions.kept_bytes  # the stored replies
             + _SMALL_BYTES * small_items
-            + _SPECIAL_BYTES * special_items
+            + _SPECIAL_BYTES * larger_items
         )
 
 
@@ -124,8 +123,8 @@ def _sum_over_queues(
     queues = machine.executor.queues
     if not queues.by_name:
         return 0, b""
-    # The listing stops after `limit` queues. It skips empty ones, and also stops, with `is_cut`,
-    # once it has skipped `passes` of them.
+    # The listing stops after `limit` queues. It skips empty queues, at most `passes` of them. If it
+    # stops for that reason, `is_cut` is true, and it still lists at least one name.
     listed, is_cut, _ = queues.listing(
         after, limit=SLICE_ITEMS, room=_ANY_BYTES, passes=SLICE_ITEMS
     )
@@ -139,10 +138,11 @@ def _sum_over_queues(
 def _sum_keys(machine: Machine, after: bytes) -> tuple[int, bytes]:
     """Sum the bytes of the names and values of the next slice of keys, which follow `after`.
 
-    Return the sum, and the `after` for the next call, which is b"" if no keys are left. `kv.plain`
-    has all keys except the packed results of jobs, which the caller counts separately.
+    Return the sum, and the `after` for the next call, which is b"" if no keys are left.
     """
     kv = machine.executor.kv
+    # `kv.plain` has the keys that are stored one by one. Small results of jobs are stored in blocks
+    # instead, and the caller counts those.
     keys = list(islice(kv.plain_names.after(after), SLICE_ITEMS))
     size = sum([len(key) + len(kv.plain[key].value) for key in keys])
     if len(keys) == SLICE_ITEMS:  # more keys may follow
