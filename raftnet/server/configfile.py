@@ -19,7 +19,7 @@ from raftnet.input.quoting import shortened, shown
 from raftnet.wire.address import format_address
 
 _PATHS = ("data", "restore")  # these settings must be strings
-_TYPED = (str, int, float)  # the types of other values; the number 2 is read as the text "2"
+_TEXT_OR_NUMBER = (str, int, float)  # all other values; the number 2 is read as the text "2"
 _FOUNDERS = (
     '"cluster" must list the initial members as "127.0.0.1:5001,127.0.0.1:5002" or as '
     '{"0": ["127.0.0.1", 5001], "1": ["127.0.0.1", 5002]}'
@@ -37,8 +37,9 @@ def read_settings(
     `flags` has the options that are true or false. `kinds` has the parser of each other option.
     `say` gets warnings about the file. Raises OSError too.
     """
+    parsers = kinds
     with open(path, "rb") as file:
-        settings = read_json(file.read(), say, read_object)
+        settings = read_json(file.read(), say, pairs_hook=read_object)  # refuses repeated names
     if not isinstance(settings, dict):
         raise MalformedError("expected a JSON object")
     options: dict[str, object] = {}
@@ -50,22 +51,22 @@ def read_settings(
             options[name] = _founders(value)
         elif name == "secret":
             paths = _secret_paths(value)
-            options[name] = list(map(kinds[name], paths))
+            options[name] = list(map(parsers[name], paths))
         elif name in flags:
             if not isinstance(value, bool):
                 raise MalformedError(f"{name!r} must be true or false, not {shown(value)}")
             options[name] = value
-        elif name not in kinds:
-            similar = difflib.get_close_matches(name, [*kinds, "cluster"], n=1)
+        elif name not in parsers:
+            similar = difflib.get_close_matches(name, [*parsers, "cluster"], n=1)
             message = f"unknown setting {shown(given_name)}"
             if similar:
                 message += f": did you mean {similar[0]!r}?"
             raise MalformedError(message)
         else:
-            allowed_types = str if name in _PATHS else _TYPED
+            allowed_types = str if name in _PATHS else _TEXT_OR_NUMBER
             if isinstance(value, bool) or not isinstance(value, allowed_types):
                 raise MalformedError(f"invalid value for {name!r}: {shown_json(value)}")
-            options[name] = kinds[name](str(value))
+            options[name] = parsers[name](str(value))
     return options
 
 

@@ -12,7 +12,7 @@ from raftnet.wire.frames import encode_frame
 
 
 class ServerLinks:
-    """The port Links. Frames are sent by `flush`, or at the end of the turn."""
+    """The port Links. Frames are sent by `flush`, or when the event loop's iteration ends."""
 
     def __init__(self, server: ServerInterface, peers: Peers) -> None:
         self.send = peers.send
@@ -20,6 +20,7 @@ class ServerLinks:
         self.dial = server.dial
         self.flush = server.flush
         self.disconnect = server.disconnect
+        # Not bound: the first argument, `client`, is a Connection, and becomes its `self`.
         self.answer = Connection.answer
 
     def tell(self, client: Connection, request_id: int, kind: int, body: bytes) -> None:

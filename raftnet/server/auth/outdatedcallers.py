@@ -16,19 +16,23 @@ _Caller = tuple[str, bool]  # its name, and whether it is plain (without TLS)
 
 
 class OutdatedCallers:
-    """The open connections of such callers, and when their closed ones ended."""
+    """The open and recently closed connections that have no TLS, or use an old secret.
+
+    A client is listed as TOKEN@HOST, or as HOST if it has no named token.
+    """
 
     def __init__(self) -> None:
         self._open: dict[Connection, _Caller] = {}
         self._ended_ms: dict[_Caller, int] = {}  # oldest first
 
     def opened(self, connection: Connection, token_name: str, is_plain: bool) -> None:
-        """Record such a connection. `token_name` is "" if it did not use a named token."""
-        host, _, _ = connection.name.rpartition(":")
-        name = host
+        """Record a new outdated connection. `token_name` is "" if it did not use a named token."""
+        remote_address = connection.name
+        host, _, _ = remote_address.rpartition(":")
+        caller_name = host
         if token_name:
-            name = f"{token_name}@{host}"
-        self._open[connection] = (name, is_plain)
+            caller_name = f"{token_name}@{host}"
+        self._open[connection] = (caller_name, is_plain)
 
     def closed(self, connection: Connection, now_ms: int) -> None:
         """Record the end of a connection, if its caller is outdated.
@@ -53,9 +57,11 @@ class OutdatedCallers:
                 counts[connection.greeting.address, is_plain] += 1
 
         columns = ("plain", "connections", "silent_ms")
-        rows: dict[bytes, tuple[int, int, int]] = {}
+        rows: dict[bytes, tuple[int, int, int]] = {}  # one for each name; the first entry wins
         for (name, is_plain), count in counts.items():
-            row_name = name.encode()[:255]  # the longest that a table allows
+            # A table allows 255 bytes. Only a node's address can be longer, and closed callers are
+            # never nodes.
+            row_name = name.encode()[:255]
             rows.setdefault(row_name, (is_plain, count, 0))
         for (name, is_plain), ended_ms in reversed(self._ended_ms.items()):
             if now_ms - ended_ms < _KEPT_MS:

@@ -39,21 +39,17 @@ class SecureListener(Listener):
         server: ServerInterface,
         loop: Loop,
         listeners: list[socket.socket],
-        dirty: set[Connection],
+        dirty: set[Connection],  # the connections with output that the server must flush
         handover: ForeignProtocol | None,
     ) -> None:
         config = server.config.net
-        super().__init__(
-            server,
-            loop,
-            listeners,
-            dirty,
-            handover,
-            config.strangers_max + config.strangers_queued_max,
-        )
+        # Ask for file descriptors for the strangers that are being read or wait unread.
+        wanted_sockets = config.strangers_max + config.strangers_queued_max
+        super().__init__(server, loop, listeners, dirty, handover, strangers_max=wanted_sockets)
         self._security = security
         self._access = server.replica.access
-        self._strangers = Strangers(server, loop, security, self._places.strangers_max, self._admit)
+        allowed_sockets = self._places.strangers_max  # the system may allow fewer than were wanted
+        self._strangers = Strangers(server, loop, security, allowed_sockets, self._admit)
         self._outdated = OutdatedCallers()
 
     def _client_of(self, callback: Callable[[int], None]) -> Any:
@@ -67,8 +63,9 @@ class SecureListener(Listener):
         return super()._client_of(callback)
 
     def numbers(self, disk_free_bytes: int | None, syncs: Durations) -> ServerNumbers:
-        """Return the server's numbers, with those about security."""
+        """Return the server's statistics, including security. `syncs` times the disk writes."""
         numbers = super().numbers(disk_free_bytes, syncs)
+        # `waiting` has the strangers that are being read, and `queued` those that are not read yet.
         strangers = len(self._strangers.waiting) + len(self._strangers.queued)
         return numbers._replace(
             security={
@@ -76,6 +73,7 @@ class SecureListener(Listener):
                 "accepts_plain": int(self._security.allows_plain),
                 "unauthenticated_connections": strangers,
             },
+            # The callers without TLS or with an old secret. The table is built only on demand.
             outdated_callers=lambda: self._outdated.table(self._server.now_ms()),
         )
 
@@ -99,7 +97,8 @@ class SecureListener(Listener):
         super().tick(now_ms)
 
     def _accept_at(self, listener: socket.socket) -> bool:
-        """Accept as a Listener does. If there is no room yet, pause accepting and return False."""
+        """Accept the waiting connections. Return False if accepting is paused for lack of room."""
+        # If all slots are taken, this is when an older connection may be evicted for a new one.
         next_ms = self._next_accept_ms()
         if next_ms > self._server.now_ms():
             self._pause(next_ms)

@@ -19,7 +19,8 @@ from typing import NamedTuple
 from raftnet.errors import ErrorCode, FrameError, MalformedError
 from raftnet.node.logs.actionlog import WARNING
 from raftnet.security.credentials import ROOT_ID, ROOT_NAME
-from raftnet.security.tls import FIRST_BYTE, RECORD_BYTES, Tls
+from raftnet.security.tls import FIRST_BYTE as TLS_FIRST_BYTE
+from raftnet.security.tls import RECORD_BYTES, Tls
 from raftnet.server.network.idlecheck import ENDS_A_TURN
 from raftnet.server.network.loop import HEARD_END, READ, Loop
 from raftnet.server.network.security import Security
@@ -34,7 +35,8 @@ _BYTES_MAX = _HANDSHAKE_BYTES_MAX + RECORD_BYTES + 1024
 _FIRST_FRAME_BYTES_MAX = 1024
 _READ_BYTES = 4096
 _RECORD_HEAD_BYTES = 5  # of a TLS record; its last two bytes are the length of the rest
-_HEARD_HANDSHAKE = 6_000  # the cost of a handshake in `Loop.heard`: about ten fit in a turn
+_HANDSHAKE_COST = 6_000  # the cost of a handshake in `Loop.heard`: about ten fit in a turn
+_BURST_MS = ENDS_A_TURN  # allows as many evictions at once as one turn may close connections
 _NO_TOKEN = (
     "this cluster requires a token: set RAFTNET_URL to a URL from `raftnet token create`, "
     "or use --secret FILE (upgrade raftnet if your version supports neither)"
@@ -123,9 +125,9 @@ class Strangers:
         self._slots = min(self._config.strangers_max, max(1, sockets_max // 2))
         self._queued_max = max(1, sockets_max - self._slots)
         self._admit = admit
-        # When the next stranger may be evicted. Evictions are paced at one a millisecond, because
-        # after a burst of them no slot would be freed for a second.
-        self._eviction_ms = 0
+        # Evictions are paced at one a millisecond. A new stranger keeps its slot for at least
+        # `stranger_ms_min`, so if all were replaced at once, no slot would be free for that long.
+        self._next_eviction_ms = 0
         self.waiting: dict[Stranger, None] = {}  # those with a slot, oldest first
         self.queued: deque[Stranger] = deque()  # oldest first
 
@@ -136,13 +138,13 @@ class Strangers:
         return self.queued[0].since_ms + self._config.stranger_ms_min
 
     def add(self, sock: socket.socket, name: str) -> None:
-        """Take a new connection. If the queue is full, its oldest one is closed."""
+        """Take a connection from the address `name`. If the queue is full, close its oldest one."""
         if len(self.queued) >= self._queued_max:
             self.queued.popleft().sock.close()
         now_ms = self._host.now_ms()
         sock.setblocking(False)
         self.queued.append(Stranger(sock, name, now_ms, self._read))
-        if now_ms >= self._next_slot_ms():
+        if now_ms >= self._next_slot_ms():  # a slot is free, or its stranger may be evicted
             self._give_slot(now_ms)
         self._loop.stirred = True  # makes the server look at its deadlines again
 
@@ -151,20 +153,20 @@ class Strangers:
         if len(self.waiting) >= self._slots:
             oldest = next(iter(self.waiting))
             self._close(oldest, "a newer connection needs its slot")
-            # Evictions are paced at one per millisecond, so each moves this time on by 1. It may
-            # lag behind the clock by ENDS_A_TURN ms at most, which limits the size of a burst.
-            self._eviction_ms = max(self._eviction_ms, now_ms - ENDS_A_TURN) + 1
+            # Each eviction delays the next by 1 ms; `_next_slot_ms` enforces that. Unused time is
+            # saved up, but only for a short burst.
+            self._next_eviction_ms = max(self._next_eviction_ms, now_ms - _BURST_MS) + 1
         stranger = self.queued.pop()
         stranger.since_ms = now_ms
         self.waiting[stranger] = None
-        self._loop.watch(stranger.sock, READ, stranger.hear)
+        self._loop.watch(stranger.sock, READ, stranger.hear)  # call `hear` when it is readable
 
     def _next_slot_ms(self) -> int:
         """Return when a queued connection can get a slot; 0 if one is free."""
         if len(self.waiting) < self._slots:
             return 0
         oldest = next(iter(self.waiting))
-        return max(oldest.since_ms + self._config.stranger_ms_min, self._eviction_ms)
+        return max(oldest.since_ms + self._config.stranger_ms_min, self._next_eviction_ms)
 
     def tick(self, now_ms: int) -> None:
         """Close the strangers whose time is over, and give slots to queued ones."""
@@ -214,16 +216,18 @@ class Strangers:
 
     def _read(self, stranger: Stranger) -> None:
         """Read once. Admit the stranger if it is authenticated, or close it after an error."""
-        self._loop.heard += HEARD_END  # charge this read to the loop's budget of work per turn
+        # `heard` is the work done in this turn, which the loop limits. This read counts as much as
+        # the end of a connection.
+        self._loop.heard += HEARD_END
         try:
-            caller = self._advance(stranger)
+            caller = self._advance(stranger)  # the authenticated connection, or None
         except BlockingIOError:
             return
         except OSError as error:
             self._close(stranger, error.strerror or str(error))
             return
         except FrameError as error:
-            if not stranger.is_refused:
+            if not stranger.is_refused:  # count each stranger only once
                 self._count_refusal(stranger, ErrorCode.UNAUTHENTICATED, str(error))
             self._close(stranger, str(error))
             return
@@ -232,13 +236,13 @@ class Strangers:
             self._admit(caller)
 
     def _advance(self, stranger: Stranger) -> Caller | None:
-        """Read from the socket once. Return the Caller if the stranger is authenticated by that.
+        """Read from the socket once. Return the authenticated connection, a Caller.
 
         Return None if more data is needed, or if the stranger is refused.
         """
         if not stranger.received_bytes:  # the first byte shows whether it uses TLS
             first_byte = stranger.sock.recv(1, socket.MSG_PEEK)
-            stranger.uses_tls = FIRST_BYTE in first_byte
+            stranger.uses_tls = TLS_FIRST_BYTE in first_byte  # false if the input has ended
             if first_byte and not stranger.uses_tls and self._security.allows_plain:
                 return Caller(stranger.sock, stranger.name)
         data = stranger.sock.recv(_READ_BYTES)
@@ -267,7 +271,7 @@ class Strangers:
             kind, request_id, body = frames[0]
             return self._authenticate(stranger, kind, request_id, body)
         if reader.error is not None:
-            self._refuse(stranger, 0, ErrorCode.UNAUTHENTICATED, _NO_TOKEN)
+            self._refuse(stranger, request_id=0, code=ErrorCode.UNAUTHENTICATED, text=_NO_TOKEN)
         return None
 
     def _handshake(self, stranger: Stranger, data: bytes) -> bool:
@@ -279,11 +283,13 @@ class Strangers:
             record_bytes = _RECORD_HEAD_BYTES + int.from_bytes(data[3:_RECORD_HEAD_BYTES])
             if len(data) < record_bytes:
                 return False
+            # `accept` only searches the record for the server name, to choose a certificate.
             stranger.tls = self._security.certificates.accept(data)
             stranger.data = b""
         answer = stranger.tls.handshake(data)
         if answer:
-            self._loop.heard += _HEARD_HANDSHAKE  # charge it to the loop's budget of work per turn
+            # `heard` is the work done in this turn, which the loop limits.
+            self._loop.heard += _HANDSHAKE_COST
             _send(stranger.sock, answer)
         return stranger.tls.is_established
 

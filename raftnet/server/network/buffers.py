@@ -17,8 +17,8 @@ from raftnet.wire.frames import HEADER_BYTES
 from raftnet.wire.requests import encode_error
 
 Client = TypeVar("Client")
-_SMALL_BYTES = 4 * 1024  # enough for a greeting, a status request or a short message
-_LARGE_BYTES = 512 * 1024  # a full request of raftnet's own client is half as large
+_SMALL_BYTES_MAX = 4 * 1024  # enough for a greeting, a status request or a short message
+_MEDIUM_BYTES_MAX = 512 * 1024  # a full request of raftnet's own client is half as large
 # No client needs a larger frame.
 _REQUEST_FRAME_BYTES_MAX = WireConfig().request_bytes_max + HEADER_BYTES
 
@@ -75,9 +75,9 @@ class Buffers(Generic[Client]):
         A small frame always does. A medium one may fill the pool, a large one half of it, and one
         that is larger than any valid request only a quarter.
         """
-        if size <= _SMALL_BYTES:
+        if size <= _SMALL_BYTES_MAX:
             return True
-        if size <= _LARGE_BYTES:
+        if size <= _MEDIUM_BYTES_MAX:
             limit = self.frames.bytes_max
         elif size <= _REQUEST_FRAME_BYTES_MAX:
             limit = self.frames.bytes_max // 2

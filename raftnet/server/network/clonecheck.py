@@ -42,7 +42,7 @@ def _ask_node_id(sock: socket.socket, address: str, security: "Security | None")
     tls = None
     output = greeting.FRAME
     if security is not None:
-        tls = security.dial()
+        tls = security.dial()  # only makes the client's TLS state; `sock` is connected already
         sock.sendall(tls.handshake())
         while not tls.is_established:
             sock.sendall(tls.handshake(_receive(sock)))

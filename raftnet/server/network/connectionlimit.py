@@ -44,7 +44,8 @@ class ConnectionLimit:
 
         `others` is the number of other open connections, not counting those of members.
         """
-        return self.taken(others) < self.clients_max
+        used_slots = self.taken(others)  # `others` minus the guests, which have slots of their own
+        return used_slots < self.clients_max
 
     def taken(self, others: int) -> int:
         """Return how many client slots `others` open connections occupy. Guests occupy none."""
@@ -67,9 +68,12 @@ class ConnectionLimit:
         If there is no room, the guest that has been silent longest must make way. But it first gets
         `guest_ms` to identify itself. `open_count` is the number of all open connections.
         """
-        has_room = len(self._guests) < self.guests_max and open_count < self.total
-        if has_room or not self._guests:
+        open_max = self.total
+        if len(self._guests) < self.guests_max and open_count < open_max:
             return 0
+        if not self._guests:  # no guest can make way, so there is no time to wait for
+            return 0
+        # `_guests` maps each guest to the time when it was last heard, the oldest first.
         oldest_heard_ms = next(iter(self._guests.values()))
         return oldest_heard_ms + self._config.guest_ms
 

@@ -3,7 +3,7 @@
 The loop only peeks at a connection's first byte. The socket is passed over a socket pair to the
 process, which answers by itself. The first such connection starts the process. The process exits
 when the pair closes, so also when this node dies. If it exits earlier, the next connection starts
-another one. Nodes without a Foreign use none of this.
+another one, after a short pause.
 """
 
 import contextlib
@@ -38,7 +38,11 @@ class _Process(NamedTuple):
 
 
 class ForeignProtocol:
-    """The handover for one protocol. `addresses` returns this node's addresses as seen locally."""
+    """The handover for one protocol.
+
+    `foreign` has the protocol's name and first bytes, and the module that serves it. `addresses`
+    returns the addresses at which a process on this machine can reach this node.
+    """
 
     def __init__(
         self,
@@ -54,7 +58,7 @@ class ForeignProtocol:
         self._now_ms = now_ms
         self._addresses = addresses
         self._process: _Process | None = None
-        self._not_before_ms = 0  # the earliest time of the next start
+        self._earliest_start_ms = 0  # the earliest time of the next start
 
     def watch(self, connection: Connection) -> None:
         """Wait for the first byte of a new connection from which nothing has been read."""
@@ -78,13 +82,13 @@ class ForeignProtocol:
     def _hand_over(self, sock: socket.socket) -> str:
         """Pass a copy of the socket to the process, which is started if necessary.
 
-        The caller then closes its own copy, whether or not this succeeded. Return the reason to log
-        for that.
+        The caller closes its own copy afterwards, even after a failure. Return the text that the
+        caller logs as the reason for closing.
         """
         name = self._foreign.name
         try:
             if self._process is None:
-                if self._now_ms() < self._not_before_ms:  # too soon after the previous start
+                if self._now_ms() < self._earliest_start_ms:  # too soon after the previous start
                     return (
                         f"it uses the {name} protocol, and the process for that protocol has "
                         "just exited"
@@ -104,7 +108,7 @@ class ForeignProtocol:
 
     def _start(self) -> _Process:
         """Start the process, with one end of a new socket pair as its stdin."""
-        self._not_before_ms = self._now_ms() + _RESTART_MS
+        self._earliest_start_ms = self._now_ms() + _RESTART_MS  # in case the process exits at once
         command, environment = module_command(self._foreign.module, *self._addresses())
         ours, theirs = socket.socketpair()
         with theirs:
@@ -139,14 +143,15 @@ class ForeignProtocol:
             threading.Thread(target=child.wait, name="handover end", daemon=True).start()
 
     def _detach(self) -> subprocess.Popen[bytes] | None:
-        """Close the pair and forget the process. Return the process, or None if none runs."""
-        process = self._process
+        """Close the pair and forget the process. Return its Popen, or None if none runs."""
+        running = self._process
         self._process = None
-        if process is None:
+        if running is None:
             return None
-        self._loop.forget(process.pair)
-        process.pair.close()
-        return process.child
+        popen, pair = running
+        self._loop.forget(pair)
+        pair.close()
+        return popen
 
     def close(self) -> None:
         """Stop the process, because the node stops."""

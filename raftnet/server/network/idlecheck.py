@@ -25,7 +25,7 @@ from raftnet.server.network.sockets import (
     unanswered_ms,
 )
 
-_SCAN_MS = 1_000  # between two scans; a node's turns are no further apart
+_SCAN_INTERVAL_MS = 1_000  # between two scans; a node's turns are no further apart
 _CHECKS_A_TURN = 1_000
 ENDS_A_TURN = 50  # connections closed per turn; each removes all of the node's state for it
 _STALLED_MS = 2_000  # a connection that holds memory and stalls this long may be closed
@@ -47,7 +47,8 @@ class IdleCheck:
         self._connections = connections
         self._buffers = buffers
         self._refuse = refuse
-        self.election_timeout_ms = 0  # peers may be silent longer if elections are slow
+        # The Listener sets this. With a long timeout, a silent peer counts as vanished later.
+        self.election_timeout_ms = 0
         self._scan_ms = 0  # when the next scan begins
         self._unchecked: list[Connection] = []  # in the current scan
         self._idle: list[Connection] = []  # idle when scanned, perhaps no longer
@@ -59,12 +60,13 @@ class IdleCheck:
 
     def tick(self, now_ms: int) -> None:
         """Check some connections if a scan is due, and free memory if necessary."""
-        if self._buffers.is_over or self._buffers.wanted:  # `wanted`: a frame has found no room
+        # Free memory if the buffers are over their limit, or if a frame has found no room.
+        if self._buffers.is_over or self._buffers.wanted:
             self._make_room(now_ms)
         if not self._unchecked:  # no scan is running
-            if now_ms < self._scan_ms:
+            if now_ms < self._scan_ms:  # the time of the next scan
                 return
-            self._scan_ms = now_ms + _SCAN_MS
+            self._scan_ms = now_ms + _SCAN_INTERVAL_MS
             self._unchecked = list(self._connections)
             self._idle = []
         closed_count = 0
@@ -74,7 +76,7 @@ class IdleCheck:
                 self._check(connection, now_ms)
                 if connection.closed:
                     closed_count += 1
-            if closed_count == ENDS_A_TURN:
+            if closed_count == ENDS_A_TURN:  # the most that one turn may close
                 break
 
     def _check(self, connection: Connection, now_ms: int) -> None:
@@ -88,7 +90,8 @@ class IdleCheck:
 
         config = self._config
         stalled_ms = self._stalled_ms(connection, now_ms)
-        if connection.reader.held and not connection.is_paused:  # a frame is unfinished
+        # An unfinished frame is not the client's fault if this node has paused reading from it.
+        if connection.reader.held and not connection.is_paused:
             if stalled_ms >= config.unfinished_frame_ms:
                 self._refuse(
                     connection,
@@ -97,7 +100,7 @@ class IdleCheck:
                     f"arrive within {config.unfinished_frame_ms / 1000:g} s",
                 )
         elif connection.out_bytes:
-            if stalled_ms >= config.untaken_ms:
+            if stalled_ms >= config.untaken_ms:  # the time limit for unread replies
                 connection.close(
                     f"the client read nothing for {config.untaken_ms / 1000:g} s "
                     f"while {connection.out_bytes} bytes were waiting"
@@ -108,9 +111,9 @@ class IdleCheck:
     def _stalled_ms(self, connection: Connection, now_ms: int) -> int:
         """Record a connection's progress, and return how long the scans have seen none.
 
-        While a frame is unfinished, only received bytes count as progress. Otherwise, while replies
-        are waiting, only bytes that the other side has acknowledged count. In any other case, a
-        byte in either direction counts.
+        While a frame is unfinished, only received bytes count as progress, unless this node has
+        paused reading. Otherwise, while replies are waiting, only bytes that the other side has
+        acknowledged count. In any other case, a byte in either direction counts.
         """
         reader = connection.reader
         received = reader.offset + reader.held  # all bytes received so far
@@ -120,30 +123,33 @@ class IdleCheck:
             progress = ("out", connection.sent_bytes - bytes_under_way(connection.sock))
         else:
             progress = ("", received + connection.sent_bytes)
-        if progress != connection.moved:  # `moved` is the progress at the previous check
+        previous_progress = connection.moved
+        if progress != previous_progress:
             connection.moved = progress
-            connection.moved_ms = now_ms
+            connection.moved_ms = now_ms  # the time of the last progress
         return now_ms - connection.moved_ms
 
     def _has_vanished(self, connection: Connection) -> bool:
         """Return whether the remote machine neither acknowledges data nor sends anything."""
         if connection.arrived_bytes == connection.sent_bytes:
-            return False  # all data is known to have arrived, so TCP keepalive would notice
+            # No data is under way, and only then does TCP keepalive detect a vanished machine.
+            return False
         silent_ms = unanswered_ms(connection.sock)
         if silent_ms is None:  # no data is known to be unacknowledged
             connection.arrived_bytes = connection.sent_bytes
             return False
         limit_ms = self._config.vanished_ms
         if connection.identity:  # a peer gets more time if the cluster's elections are slow
-            limit_ms = max(limit_ms, unacknowledged_ms(self.election_timeout_ms))
+            peer_limit_ms = unacknowledged_ms(self.election_timeout_ms)
+            limit_ms = max(limit_ms, peer_limit_ms)
         return silent_ms >= limit_ms
 
     def _make_room(self, now_ms: int) -> None:
         """Close the worst connections to free buffer memory.
 
         There are two pools of buffers, for incoming frames and for waiting replies. While a pool is
-        over its limit, any connection may be closed. If only a frame of `buffers.wanted` bytes has
-        found no room, only stalled connections are closed for it.
+        over its limit, any connection may be closed. Otherwise stalled connections are closed until
+        there is room for `buffers.wanted` bytes: the largest frame that `Buffers` has just refused.
         """
         buffers = self._buffers
         for pool in (buffers.frames, buffers.answers):
@@ -153,9 +159,10 @@ class IdleCheck:
                 for connection in heapq.nlargest(_RANKED, sizes, key=sizes.__getitem__)
             }
             # The worst connection has the largest product of its bytes and its stalled time. Adding
-            # _SCAN_MS keeps the bytes relevant for connections that have not stalled.
+            # _SCAN_INTERVAL_MS keeps the bytes relevant for connections that have not stalled.
             worst_first = sorted(
-                stalled_ms, key=lambda holder: -sizes[holder] * (_SCAN_MS + stalled_ms[holder])
+                stalled_ms,
+                key=lambda holder: -sizes[holder] * (_SCAN_INTERVAL_MS + stalled_ms[holder]),
             )
             for connection in worst_first[:ENDS_A_TURN]:
                 blocks_a_frame = (

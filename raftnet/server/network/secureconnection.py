@@ -82,20 +82,21 @@ class _DecryptingReader(FrameReader):
 class SecureConnection(Connection):
     """A connection whose handshake is complete. The arguments after `tls` are Connection's."""
 
-    __slots__ = ("_encrypting", "_tls")
+    __slots__ = ("_tls", "_tls_socket")
 
     def __init__(self, tls: Tls, sock: socket.socket, *arguments: Any) -> None:
         self._tls = tls
-        self._encrypting = _EncryptingSocket(sock, tls)
-        super().__init__(cast(socket.socket, self._encrypting), *arguments)
+        self._tls_socket = _EncryptingSocket(sock, tls)
+        super().__init__(cast(socket.socket, self._tls_socket), *arguments)
         # Replace the reader that Connection has made, and keep its check for buffer space.
         may_hold = self.reader.may_hold
         self.reader = _DecryptingReader(tls)
         self.reader.may_hold = may_hold
 
     def take_early(self, data: bytes) -> None:
-        """Process the bytes that followed the AUTH frame, which are already decrypted."""
-        frames = FrameReader.feed(self.reader, data)  # the base class does not decrypt
+        """Process the already decrypted bytes that arrived together with the AUTH frame."""
+        # `self.reader.feed` would decrypt them again, so call the method of its base class.
+        frames = FrameReader.feed(self.reader, data)
         self._owed += len(frames)  # each frame is owed an answer
         if frames or self.reader.error is not None:
             self._on_frames(self, frames)
@@ -105,18 +106,18 @@ class SecureConnection(Connection):
     def flush(self) -> None:
         """Send as much of the waiting output as the socket takes."""
         # If no frame waits, `Connection.flush` would not send the rest of the last record.
-        if self._encrypting.unsent and not self._out and not self.closed:
+        if self._tls_socket.unsent and not self._out and not self.closed:
             try:
-                self._encrypting.send(b"")
+                self._tls_socket.send(b"")  # sends `unsent` first, and then nothing more
             except OSError as error:
                 self._send_failed(error)
                 return
         Connection.flush(self)
-        if self._encrypting.unsent:
-            self._go_on()  # watch for the socket to become writable
+        if self._tls_socket.unsent:
+            self._go_on()  # updates the loop's watched events, so that they include "writable"
 
     def _is_sending(self) -> bool:
-        return bool(self._out or self._encrypting.unsent)
+        return bool(self._out or self._tls_socket.unsent)
 
     def _on_events(self, events: int) -> None:
         """Handle the socket's events, and then check whether the other side has ended TLS."""

@@ -27,7 +27,7 @@ from collections.abc import Iterator
 from raftnet.config import Config
 
 _SYSTEM_DIVISOR = 2  # a node uses this fraction of the available memory
-_BLOCK_BYTES = 64  # a low estimate of the average size of a small object
+_SMALL_OBJECT_BYTES = 64  # a low estimate of the average size of a small object
 _FREE_DIVISOR = 4  # at most this fraction of the resident memory may count as free
 _DRAINING_DIVISOR = 50  # if a trim returns this fraction of the resident memory, more will follow
 _PAUSE_FACTOR = 50  # the pause after a trim is this many times as long as the trim
@@ -41,27 +41,27 @@ class ProcessMemory:
     def __init__(self) -> None:
         self._statm = os.open("/proc/self/statm", os.O_RDONLY)  # open as long as the process
         self._page_bytes = os.sysconf("SC_PAGE_SIZE")
-        self._peak_blocks = 0  # the highest number of small objects since the usage was last low
-        self._return_s = 0.0  # when memory may be returned again
+        self._peak_objects = 0  # the highest number of small objects since the usage was last low
+        self._return_s = 0.0  # the earliest `time.monotonic()` of the next malloc_trim
         self._is_draining = False  # whether the next trim will probably return much
 
     def in_use(self, near_bytes: int) -> int:
         """Return the bytes that this process uses.
 
-        If the resident memory is below `near_bytes`, return it as it is. Otherwise measure
-        precisely: *trim* (return free memory to the system), and subtract the freed small objects.
-        A caller that has freed much passes 0 to force this.
+        `near_bytes` is the usage that counts as near the limit. Below it, return the resident
+        memory as it is. Otherwise measure precisely: *trim* (return free memory to the system), and
+        subtract the freed small objects. A caller that has freed much passes 0 to force this.
 
         After a trim that returned much, the process is *draining*: more is likely to follow, so the
         next call measures precisely too.
         """
         resident = self._resident()
         if resident < near_bytes and not self._is_draining:
-            self._peak_blocks = 0
+            self._peak_objects = 0  # the peak is tracked only while the measurements are precise
             return resident
 
         began_s = time.monotonic()
-        # A trim blocks the node, so a long pause follows each one. It ends at `_return_s`.
+        # A trim blocks the node, so trims are spaced out. `_return_s` is the time of the next one.
         if began_s >= self._return_s:
             _call_c("malloc_trim", 0)
             ended_s = time.monotonic()
@@ -73,9 +73,10 @@ class ProcessMemory:
             self._is_draining = True  # the caller has freed much: return it after the pause
 
         # Estimate the freed small objects by how far their number is below its peak.
-        blocks = sys.getallocatedblocks()
-        self._peak_blocks = max(self._peak_blocks, blocks)
-        free_bytes = (self._peak_blocks - blocks) * _BLOCK_BYTES
+        objects = sys.getallocatedblocks()
+        self._peak_objects = max(self._peak_objects, objects)
+        free_bytes = (self._peak_objects - objects) * _SMALL_OBJECT_BYTES
+        # That is only a guess, so it may lower the result only by a limited share.
         return resident - min(free_bytes, resident // _FREE_DIVISOR)
 
     def _resident(self) -> int:
@@ -122,6 +123,7 @@ def limit_memory(config: Config, wanted_bytes: int | None) -> None:
     config.raft.log_memory_bytes_max = min(config.raft.log_memory_bytes_max, buffer_bytes)
     config.raft.uncommitted_bytes_max = min(config.raft.uncommitted_bytes_max, buffer_bytes)
     config.gateway.waiting_bytes_max = min(config.gateway.waiting_bytes_max, buffer_bytes)
+    # `share_bytes` is a quarter of the memory budget for message bodies. A backlog goes to disk.
     paging = config.paging
     paging.share_bytes = min(paging.share_bytes, memory.limit_bytes // paging.limit_divisor)
     # Incoming frames may use half of the clients' buffers, and the largest allowed one must fit.
