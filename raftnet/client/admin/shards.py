@@ -26,8 +26,8 @@ OnMove = Callable[[Move], object]
 
 
 def _store(client: Any) -> Store:
-    """Return the Store that runs these commands. Raises MalformedError if the client may not follow
-    redirects."""
+    """Return a Store, the object through which the client sends requests to all shards. Raises
+    MalformedError if the client is set not to follow redirects."""
     if not client.endpoint.redirect:
         raise MalformedError("this command asks several clusters: omit --no-redirect")
     return Store(client._router())
@@ -39,16 +39,18 @@ def table(client: Any) -> Any:
 
 
 def _table(store: Store) -> Steps[list[dict[str, Any]]]:
-    """Ask all shards, and return the rows of `table`. The leader of a shard that does not answer is
-    None."""
-    yield from store.look(needs_shards=False)  # fills `store.shards` with those that answer
+    """Ask all shards, and return the rows of `table`. If a shard does not answer, the "leader"
+    field of its row is None."""
+    # Fill `store.shards` with the state of each shard that answers. An unsharded cluster is
+    # accepted, and counts as shard 1.
+    yield from store.look(needs_shards=False)
     if not store.map.shards:  # the cluster is unsharded
-        home = store.shards[1]
+        cluster = store.shards[1]
         return [
             {
                 "number": 1,
-                "addresses": list(home.entry.addresses),
-                "leader": home.leader.address,
+                "addresses": list(cluster.entry.addresses),  # of its current members
+                "leader": cluster.leader.address,
                 "slots": SLOTS,
                 "moving": 0,
             }
@@ -93,27 +95,28 @@ def cells(row: dict[str, Any]) -> tuple[str, ...]:
 def listed(client: Any) -> Any:
     """Return the shard number of the client's own cluster, and the list of all shards.
 
-    An unsharded cluster has the number 1 and an empty list. The number is 0 if the cluster does not
-    answer, but the list is known.
+    An unsharded cluster has the number 1 and an empty list. If the client's own cluster does not
+    answer, but a map was found, the result is 0 and the shards of that map.
     """
     return client._perform(_listed(_store(client)))
 
 
 def _listed(store: Store) -> Steps[tuple[int, tuple[Shard, ...]]]:
-    """Return the result of `listed`: the shard number of the client's own cluster, and all
-    shards."""
+    """Return the shard number of the client's own cluster, and all shards. The number is 0 if that
+    cluster does not answer, and 1 if it is unsharded."""
     routes = store.router.routes
     yield from store.find_map()
-    limit_s = None  # the client's own limit
-    if routes.map:
-        limit_s = OTHER_SHARD_S  # wait only briefly, because the list is known already
+    limit_s = None  # the client's usual time limit
+    if routes.map:  # the shards are known, and only the number is missing: wait briefly for it
+        limit_s = OTHER_SHARD_S
     try:
-        view = yield from store.view(routes.home, limit_s)
+        view = yield from store.view(routes.home, limit_s)  # ask the client's own cluster
     except NoAnswerError:
         if routes.map is None:
             raise
         return 0, routes.map.shards
-    return view.number or 1, store.map.shards  # an unsharded cluster reports 0
+    # An unsharded cluster's view has no number. `store.map` is `routes.map`, or else a default map.
+    return view.number or 1, store.map.shards
 
 
 def where(client: Any, names: list[bytes]) -> list[int]:
@@ -130,7 +133,9 @@ def _where(store: Store, names: list[bytes]) -> Steps[list[int]]:
     routes = store.router.routes
     yield from store.find_map()
     asked = set()  # shard numbers
-    if not routes.map:  # an unsharded cluster is shard 1, and has just been asked
+    # An unsharded cluster has just been asked, and has no map. `store.map` is then a default map,
+    # in which shard 1 owns every slot.
+    if not routes.map:
         asked.add(1)
     while True:
         owners = [store.map.owners[slot_of(name)] for name in names]
@@ -140,46 +145,52 @@ def _where(store: Store, names: list[bytes]) -> Steps[list[int]]:
         number = min(not_asked)
         asked.add(number)
         try:
-            # Reading a view merges it into `store.map`. LOOK_S is the time limit.
-            yield from store.view(routes.nodes_of(number), LOOK_S)
+            # Reading a shard's view merges it into `store.map`.
+            yield from store.view(routes.nodes_of(number), limit_s=LOOK_S)
         except (NoAnswerError, RefusedError):
             continue
 
 
 def add(client: Any, addresses: list[str]) -> tuple[int, list[str]]:
-    """Add a shard. Returns its number, and a line about each shard that was not updated."""
+    """Add a shard. Returns its number, and a line about each shard that did not get the new map."""
     store = _store(client)
     number = client._perform(store.add(addresses))
     return number, store.unsynced()
 
 
 def sync(client: Any, addresses: list[str], accepts_loss: bool) -> tuple[list[str], list[str]]:
-    """Give all shards the newest map, and let those that were restored from a backup serve again.
+    """Let the shards that were restored from a backup serve again, and then give all shards the
+    newest map.
 
-    `addresses` are nodes of shards that the map may not list. If slots have moved since a backup,
-    this raises RefusedError unless `accepts_loss`. Returns two lists of lines: about the losses
-    that were accepted, and about the shards that were not updated.
+    If slots have moved since such a backup was taken, their data may be lost. This then raises
+    RefusedError, unless `accepts_loss`. `addresses` are further nodes to ask, for shards that are
+    not at the addresses in the map.
+
+    Returns two lists of lines: about the losses that were accepted, and about the shards that did
+    not get the map.
     """
-    return _recovering(client, addresses, lambda recovery: recovery.resume(accepts_loss))
+    return _recover_and_sync(client, addresses, lambda recovery: recovery.resume(accepts_loss))
 
 
 def give_up(client: Any, numbers: list[int], addresses: list[str]) -> tuple[list[str], list[str]]:
     """Remove the shards with these numbers, which are lost for good, and give their slots to the
     others.
 
-    `addresses` are nodes of shards that the map may not list. Returns two lists of lines: about the
-    losses, and about the shards that were not updated.
+    `addresses` are further nodes to ask, for surviving shards that are not at the addresses in the
+    map. Returns two lists of lines: about the losses, and about the shards that did not get the new
+    map.
     """
-    return _recovering(client, addresses, lambda recovery: recovery.give_up(numbers))
+    return _recover_and_sync(client, addresses, lambda recovery: recovery.give_up(numbers))
 
 
-def _recovering(
+def _recover_and_sync(
     client: Any, addresses: list[str], steps: Callable[[Recovery], Steps[None]]
 ) -> tuple[list[str], list[str]]:
     """Run the `steps` of a recovery, and then sync the shards.
 
-    `addresses` are nodes of shards that the map may not list. Returns two lists of lines: about the
-    losses that were accepted, and about the shards that were not updated.
+    `addresses` are further nodes to ask, for shards that are not at the addresses in the map.
+    Returns two lists of lines: about the losses that were accepted, and about the shards that did
+    not get the new map.
     """
     store = _store(client)
     recovery = Recovery(store, addresses, time.time)
@@ -191,28 +202,34 @@ def _recovering(
 def move(
     client: Any, names: list[bytes], target: int, max_size: int = MAX_SIZE, on_move: OnMove = bool
 ) -> list[str]:
-    """Move the slots of these names to the shard `target`, and call `on_move` for each move.
-    Returns a line about each shard that was not updated afterwards."""
-    return _moving(client, lambda moves: moves.move(names, target), max_size, on_move)
+    """Move the slots of these names to the shard `target`, and then sync the shards.
+
+    `max_size` limits the bytes of one move. `on_move` is called for each move; the default, `bool`,
+    does nothing. Returns a line about each shard that did not get the new map.
+    """
+    return _move_and_sync(client, lambda moves: moves.move(names, target), max_size, on_move)
 
 
 def rebalance(client: Any, max_size: int = MAX_SIZE, on_move: OnMove = bool) -> list[str]:
-    """Give all shards the same number of slots, and about the same amount of data. `on_move` is
-    called for each move. Returns a line about each shard that was not updated afterwards."""
-    return _moving(client, Moves.rebalance, max_size, on_move)
+    """Give all shards the same number of slots, and about the same amount of data. The arguments
+    and the result are those of `move`."""
+    return _move_and_sync(client, Moves.rebalance, max_size, on_move)
 
 
 def remove(client: Any, number: int, max_size: int = MAX_SIZE, on_move: OnMove = bool) -> list[str]:
-    """Move all slots off a shard, and take it off the list. `on_move` is called for each move.
-    Returns a line about each shard that was not updated afterwards."""
-    return _moving(client, lambda moves: moves.remove(number), max_size, on_move)
+    """Move all slots off a shard, and take it off the list. `max_size`, `on_move` and the result
+    are those of `move`."""
+    return _move_and_sync(client, lambda moves: moves.remove(number), max_size, on_move)
 
 
-def _moving(
-    client: Any, steps: Callable[[Moves], Steps[None]], max_size: int, on_move: OnMove
+def _move_and_sync(
+    client: Any, make_steps: Callable[[Moves], Steps[None]], max_size: int, on_move: OnMove
 ) -> list[str]:
-    """Run the moves of `steps`, and then sync the shards, also if only some moves were possible.
-    Returns a line about each shard that was not updated."""
+    """Move slots, and then sync the shards, also if only some moves were possible.
+
+    `make_steps` gets a Moves object, which plans and performs moves of at most `max_size` bytes
+    each. Returns a line about each shard that did not get the new map.
+    """
     store = _store(client)
     done = []
 
@@ -221,7 +238,8 @@ def _moving(
         on_move(move)
 
     try:
-        client._perform(steps(Moves(store, max_size, note)))
+        mover = Moves(store, max_size, note)
+        client._perform(make_steps(mover))
     except RefusedError:
         if done:
             client._perform(store.look_and_sync())
