@@ -43,24 +43,25 @@ _READ_BYTES = 1 << 16
 
 
 class AsyncConnection(asyncio.BufferedProtocol):
-    """A connection to one node. `won` is the dial that has opened its socket, and has read the
-    node's first bytes.
+    """A connection to one node. `won` is the Dial object that has won the race. It holds the open
+    socket, and the node's first bytes.
 
     The public attributes are set by the greeting, and match those of the blocking Connection.
     """
 
     def __init__(self, address: str, won: Dial) -> None:
         self.address = address
-        self.grant = ROOT_GRANT
+        self.grant = ROOT_GRANT  # the connection's rights: all, unless a token limits them
         self.cluster_id = NO_CLUSTER
         self.name = ""
-        self.sharding = 0
+        self.sharding = 0  # a Sharding value: whether the node's cluster is a shard
         self.round_trip_s = 0.0
         self._tls = won.tls
         self._first_answer = won.answer
         self._heard_at = 0.0
         self._written_bytes = 0
-        # The bytes sent until the last `active_at`, if more were waiting then; otherwise math.inf.
+        # The bytes that had been sent when the method `active_at` last found others stuck in the
+        # write buffer. Any further byte shows that the node is alive. math.inf if none were stuck.
         self._sent_when_stalled = math.inf
         self._buffer = memoryview(bytearray(_READ_BYTES))
         self._reader = FrameReader()
@@ -76,7 +77,7 @@ class AsyncConnection(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Keep the transport for writing. Then decode the bytes that the dial has already read from
         the socket, as if they had just arrived."""
-        # uvloop's transports have the methods of this class, but do not inherit from it.
+        # uvloop's transports have the methods of asyncio.Transport, but do not inherit from it.
         self._transport = cast(asyncio.Transport, transport)
         size = len(self._first_answer)
         self._buffer[:size] = self._first_answer
@@ -241,12 +242,12 @@ class AsyncConnection(asyncio.BufferedProtocol):
         return self._transport.get_write_buffer_size()
 
     def close(self) -> None:
-        """Close the connection without notifying the subscriber."""
+        """Close the connection, and drop any unsent bytes. The subscriber is not notified."""
         self._on_end = None
         self._on_frames = lambda _: None
         if self._transport is not None:
             self._transport.close()
-            if self._transport.get_write_buffer_size():
+            if self._transport.get_write_buffer_size():  # `close` alone would wait to send them
                 self._transport.abort()
 
 
@@ -271,19 +272,20 @@ async def dial(endpoint: Endpoint, limit_s: float, race: Race | None = None) -> 
     return connection
 
 
-async def _dial_patiently(endpoint: Endpoint, deadline: float) -> AsyncConnection:
-    """Dial the endpoint's first node, and dial again while it does not know the token yet.
+async def _dial_until_token_is_known(endpoint: Endpoint, deadline: float) -> AsyncConnection:
+    """Dial the endpoint's first node. A lagging node may not know a new token yet, so retry that
+    failure until the deadline.
 
-    Raises RefusedError if its secret does not match or the token has expired. This is the
-    counterpart of `dial_patiently` in blocking/connection.py.
+    Raises RefusedError if the node's secret does not match the client's credential, or if the token
+    has expired. This is the counterpart of `dial_patiently` in blocking/connection.py.
     """
     while True:
         began = clock()
         try:
             return await dial(endpoint, deadline - began)
-        except PinError as error:
+        except PinError as error:  # the node has another secret
             raise authentication.mismatch(endpoint.address, error) from None
-        except authentication.ExpiredHereError as error:
+        except authentication.ExpiredHereError as error:  # expired by the node's clock
             raise error.refusal(endpoint.address) from None
         except authentication.TokenTooNewError:
             if not authentication.has_time_to_redial(began, clock(), deadline):
@@ -363,18 +365,19 @@ async def ask_node(
                     connection.close()
                     connection = None
             if connection is None:
-                connection = await _dial_patiently(endpoint, deadline)
+                connection = await _dial_until_token_is_known(endpoint, deadline)
                 await _exchange(connection, read)
         if idle is not None:
             idle.keep(connection)
             connection = None  # so that it is not closed below
     except (OSError, FrameError, MalformedError) as error:
+        # `known=True` says that the request had no effect, as is true of any read.
         raise NoAnswerError(f"{address}: {describe_os_error(error)}", known=True) from error
     finally:
         if connection is not None:  # the request has failed, or there is no pool
             connection.close()
             if idle is not None:
-                idle.drop(address)
+                idle.drop(address)  # the other idle connections to this node may be dead too
     assert read.answer is not None
     return read.answer
 
@@ -393,14 +396,14 @@ async def ask_on(connection: AsyncConnection, read: Read, limit_s: float) -> Non
 
 
 async def _exchange(connection: AsyncConnection, read: Read) -> None:
-    """Send the read and wait for its answer. Raises RefusedError if the node refuses it, or has
-    revoked the token."""
-    connection.write(read.output(clock()))
+    """Send the read-only request `read`, and wait for its answer. Raises RefusedError if the node
+    refuses the request, or revokes the client's token before it has answered."""
+    connection.write(read.output(clock()))  # `output` returns the request's frame
     while read.answer is None:
         for frame in await connection.frames():
             refusal = read.receive(*frame)
             if refusal is not None:
                 raise refused_by(connection.address, refusal)
-            revoked = authentication.revocation(connection.address, frame)
-            if revoked is not None and read.unanswered:
-                raise revoked
+            revocation_error = authentication.revocation(connection.address, frame)
+            if revocation_error is not None and read.unanswered:  # an earlier answer still counts
+                raise revocation_error

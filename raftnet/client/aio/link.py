@@ -69,26 +69,28 @@ class AsyncLink(LoopOwner, SlotPool):
         self.search = LeaderSearch(nodes)
         self.has_moved_calls = False  # calls sent here have moved to another connection
         self.is_closed = False
-        self.watch_turns = asyncio.Semaphore(JOB_WATCHES_MAX)
+        self.watch_turns = asyncio.Semaphore(JOB_WATCHES_MAX)  # limits the open watches of keys
         self.on_abandoned: Callable[[CallSlot, RaftnetError | None], None] | None = None
         self.internal: set[int] = set()  # slot numbers of the library's own commands
         self._half_close = half_close
         # the connection
         self._connection: AsyncConnection | None = None
         self._is_ready = False  # new calls can be sent at once
-        self._dialled = ""  # the first address of the latest dial
+        self._dialled_address = ""  # the first address of the latest dial
         self._search_task: asyncio.Task[None] | None = None
         self._pause_s = 0.0  # before the next attempt
-        self._routed_map: object = None  # the map that `_reroute` applied last
+        self._routed_map: object = None  # the map of shards by which calls were last rerouted
         self._reroute_at = 0.0  # when `_reroute` may apply the same map again
-        self._write_now = True  # nothing was written since frames last arrived
+        # True until the first write after incoming frames. That write is not batched.
+        self._node_spoke_last = True
         self._outgoing: list[bytes] = []  # sent after the ready tasks have run
         # the timer
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf  # when the timer fires; inf if it is not set
         self._earliest_deadline = math.inf  # no call times out before this
         self._liveness = Liveness(nodes, clock(), half_close)
-        self._quiet_s = nodes.timeouts.quiet_s("")  # a new call is checked after this time
+        # How long the node may be quiet before it is probed. No node is connected yet.
+        self._quiet_s = nodes.timeouts.quiet_s(address="")
 
     @property
     def is_connected(self) -> bool:
@@ -101,8 +103,8 @@ class AsyncLink(LoopOwner, SlotPool):
             return ""
         if self._connection is not None:
             return f"a reply from {self._connection.address}"
-        if self._dialled:
-            return f"a connection to {self._dialled}"
+        if self._dialled_address:
+            return f"a connection to {self._dialled_address}"
         return ""
 
     # --- calls
@@ -173,11 +175,13 @@ class AsyncLink(LoopOwner, SlotPool):
         The function `resumes` decides whether to retry. If it is None or returns False, `error` is
         raised instead.
         """
-        if resumes is None or not resumes(error, self.nodes):
+        should_retry = resumes is not None and resumes(error, self.nodes)
+        if not should_retry:
             raise error
-        slot.session.restart_window()  # allow the retry, however old the request is
+        slot.session.restart_window()  # lifts the limit on the age of a request that is sent again
         slot.trouble = None
-        return self.begin(slot, slot.session, limit_s, slot.waits)
+        # `waits` is true if the request may wait for messages at the node.
+        return self.begin(slot, slot.session, limit_s, waits=slot.waits)
 
     def send(self, slot: CallSlot, now: float | None = None) -> None:
         """Send the pending output of the slot's exchange, if the link is ready."""
@@ -200,8 +204,8 @@ class AsyncLink(LoopOwner, SlotPool):
     def write(self, data: bytes) -> None:
         """Send a frame. The first one after an incoming frame is written at once. Later ones are
         collected, and written together after the tasks that are ready have run."""
-        if self._write_now:
-            self._write_now = False
+        if self._node_spoke_last:
+            self._node_spoke_last = False
             assert self._connection is not None
             self._connection.write(data)
             return
@@ -211,7 +215,7 @@ class AsyncLink(LoopOwner, SlotPool):
 
     def batch_writes(self) -> None:
         """Batch the next frame too, even if `write` would send it at once."""
-        self._write_now = False
+        self._node_spoke_last = False
 
     def has_written(self, slot: CallSlot) -> bool:
         """Return whether the slot's requests are answered, or written to the socket."""
@@ -245,9 +249,11 @@ class AsyncLink(LoopOwner, SlotPool):
         """Fail the slot's call with a timeout that names the latest problem."""
         trouble = slot.trouble or self.search.trouble  # the call's own refusals come first
         if not self._is_ready or self._liveness.is_probing:  # no leader is known to be alive
-            self.nodes.is_suspect = True  # this shard may have been removed or restored
-        if self._connection is None and self._dialled and not trouble.problem:
-            trouble.problem = f"{self._dialled}: timed out"
+            # In a sharded store, the cause may be that this shard was removed, or restored from a
+            # backup. The flag makes later calls look up their shard again.
+            self.nodes.is_suspect = True
+        if self._connection is None and self._dialled_address and not trouble.problem:
+            trouble.problem = f"{self._dialled_address}: timed out"
         self.end(slot, trouble.out_of_time(slot.exchange))
 
     # --- incoming frames
@@ -258,7 +264,8 @@ class AsyncLink(LoopOwner, SlotPool):
         The low bits of a request id are the number of the call's slot. Refusals are handled
         together after the last frame.
         """
-        self._write_now = not self._outgoing  # the next frame need not wait, unless others do
+        # The next outgoing frame may be written at once, unless earlier ones are still batched.
+        self._node_spoke_last = not self._outgoing
         in_flight = self.in_flight
         search = self.search
         refused: list[tuple[CallSlot, Refusal]] | None = None
@@ -267,9 +274,10 @@ class AsyncLink(LoopOwner, SlotPool):
             slot = in_flight.get(request_id & SLOT_MASK)
             if slot is None:  # the frame is about the connection, or about a call that has ended
                 if request_id == PROBE_ID:
-                    if revoked := revocation(self.address, (kind, request_id, body)):
+                    # The node also uses this id to report that the client's token was revoked.
+                    if token_error := revocation(self.address, (kind, request_id, body)):
                         self._drop()
-                        self._refuse_all(revoked)
+                        self._refuse_all(token_error)
                         return
                     self._probe_answered(kind, body)
                 continue
@@ -284,6 +292,7 @@ class AsyncLink(LoopOwner, SlotPool):
                     refused = []
                 refused.append((slot, refusal))
                 continue
+            # An ERROR gets here if it has refused nothing, such as one for an earlier request.
             if not search.is_healthy and kind != _ERROR:
                 search.answered()  # the outage is over
             if slot.streaming or not slot.exchange.unanswered:
@@ -291,7 +300,7 @@ class AsyncLink(LoopOwner, SlotPool):
             elif kind != _ERROR and slot.session.has_unsent:  # the reply has made room to send more
                 self.send(slot)
         if has_frame_for_call:
-            self._liveness.hurry()  # probe after the usual quiet period again
+            self._liveness.hurry()  # each answered probe delays the next one; undo that delay
         if refused is not None:
             self._handle_refusals(refused)
 
@@ -316,11 +325,14 @@ class AsyncLink(LoopOwner, SlotPool):
             return
         address = self._connection.address
         search = self.search
-        redirect = None  # the last refusal that calls for a new search for the leader
+        follows_redirects = search.redirect
+        search_refusal = None  # the last refusal that calls for a new search for the leader
         for slot, refusal in refused:
             code = refusal.code
+            # Do not retry a cancelled call, unless it is a dequeue or lease. Such a call keeps its
+            # `request`, because its answer may have messages that must be returned.
             if slot.future is None and slot.request is None:
-                self.discard(slot)  # cancelled, so it is not retried
+                self.discard(slot)
                 continue
             # Retry only this call. A half-closed connection cannot send, and is replaced below.
             if code in RETRY_HERE and not self._half_close:
@@ -328,16 +340,18 @@ class AsyncLink(LoopOwner, SlotPool):
                 continue
             search.refused(address, refusal)
             if code not in RETRY_ELSEWHERE and code not in RETRY_HERE:
-                self.end(slot, search.trouble.final(slot.exchange, refusal))
-            elif code == ErrorCode.NOT_LEADER and not search.redirect:
+                final_error = search.trouble.final(slot.exchange, refusal)
+                self.end(slot, final_error)
+            elif code == ErrorCode.NOT_LEADER and not follows_redirects:
                 leader = refusal.leader or None
                 self.end(slot, permanent_error(slot.exchange, code, search.trouble.problem, leader))
             else:
-                redirect = refusal
-        if redirect is not None:
-            step = search.not_leader(address, redirect.leader, clock())
+                search_refusal = refusal
+        if search_refusal is not None:
+            step = search.not_leader(address, search_refusal.leader, clock())
             self._pause_s = step.pause_s
-            if step.leaves or self._half_close:
+            should_disconnect = step.leaves or self._half_close
+            if should_disconnect:
                 self._drop()
             self._start_search()
 
@@ -372,10 +386,11 @@ class AsyncLink(LoopOwner, SlotPool):
     # --- the connection
 
     def reconnect(self) -> None:
-        """Replace the connection, so that the node cancels the waiting requests.
+        """Replace the connection, so that the node cancels the requests that wait for messages.
 
-        All calls are sent again, so each gets CANCELLED or its stored reply, and no message is
-        lost. This does nothing while the link is searching for the leader."""
+        All calls are sent again. Such a request then gets CANCELLED or its stored reply, so no
+        message is lost. Other calls are simply retried. This does nothing while the link is
+        searching for the leader."""
         if self._is_ready:
             self.search.target = self.address  # dial the same node
             self._drop()
@@ -394,14 +409,15 @@ class AsyncLink(LoopOwner, SlotPool):
         The search ends early if no call is left."""
         try:
             while self.in_flight:
-                pause_s, self._pause_s = self._pause_s, 0.0
+                pause_s, self._pause_s = self._pause_s, 0.0  # set by the last failure or refusal
                 if pause_s:
                     await asyncio.sleep(pause_s)
                 elif self._connection is None:
+                    # In a sharded store, end the calls that belong to another shard by now.
                     await self._ask_other_shard(self.search.outage_s(clock()))
-                    if self.in_flight:  # the calls may have moved to another shard
+                    if self.in_flight:
                         await self._connect()
-                        self._reroute()
+                        self._reroute()  # the same again: the node may have sent a newer map
                 else:
                     break
         except Exception as error:  # a bug in the library must not leave callers hanging
@@ -415,13 +431,13 @@ class AsyncLink(LoopOwner, SlotPool):
 
     def _send_all(self, connection: AsyncConnection) -> None:
         """Mark the link as ready, and send every call in flight that has enough time left for an
-        answer. Streaming callers are woken, so that they can send more."""
+        answer."""
         self._is_ready = True
         now = clock()
         for slot in list(self.in_flight.values()):
             if self._has_time(slot, now):
                 self.send(slot)
-            self._wake(slot)
+            self._wake_if_streaming(slot)  # so that it can send more
         if self.in_flight:
             self._schedule_check(now)
         if self._half_close:
@@ -434,14 +450,16 @@ class AsyncLink(LoopOwner, SlotPool):
         `outage_s` is how long this link's shard has not answered. If that is long enough, the map
         of shards is first read from a node of another shard.
         """
-        shards = self.search.shards
-        if address := shards.informant(outage_s, clock()):
-            # The limit covers both opening a connection and the read.
+        shard_search = self.search.shards
+        address = shard_search.informant(outage_s, clock())  # a node to ask, or "" if too early
+        if address:
+            # Allow ROUND_TRIPS network round trips for connecting, and as many for the read.
             limit_s = max(DIAL_S_MIN, 2 * ROUND_TRIPS * self.nodes.timeouts.round_trip_s(address))
             with contextlib.suppress(NoAnswerError, RefusedError, MalformedError):
                 endpoint = self.nodes.endpoint.only(address)
+                # LOCAL_MAP is the request for the node's own copy of the map.
                 reply = await ask_node(endpoint, Kind.READ, LOCAL_MAP, Kind.READ_REPLY, limit_s)
-                shards.informed(reply)
+                shard_search.informed(reply)  # merges that copy into the client's map
         self._reroute()
 
     def _reroute(self) -> None:
@@ -452,7 +470,7 @@ class AsyncLink(LoopOwner, SlotPool):
         of calls may be waiting, so the same map is applied only once a second.
         """
         routes = self.nodes.routes
-        shards = self.search.shards
+        shard_search = self.search.shards
         now = clock()
         if routes is None or routes.map is None:
             return
@@ -462,58 +480,68 @@ class AsyncLink(LoopOwner, SlotPool):
         self._reroute_at = now + _REROUTE_EVERY_S
 
         slots_by_exchange = {slot.exchange: slot for slot in self.in_flight.values()}
-        for exchange in shards.leaving(list(slots_by_exchange)):
+        for_other_shards = shard_search.leaving(list(slots_by_exchange))
+        for exchange in for_other_shards:
             slot = slots_by_exchange[exchange]
-            # `leave` either returns MOVED as an error, or stores it as the exchange's answer.
+            # Most exchanges store MOVED as their answer. A stream's session returns it instead.
             if refusal := exchange.leave(self.nodes.shard):
+                # The error is permanent only for this link.
                 self.end(slot, permanent_error(exchange, refusal.code, refusal.text, leader=None))
             else:
                 self._answered(slot)
 
-        if problem := shards.why_gone():
+        if problem := shard_search.why_gone():
             self.search.trouble.problem = problem
             maybe_executed = [slot for slot in self.in_flight.values() if not slot.exchange.known]
-            for slot in maybe_executed:
+            for slot in maybe_executed:  # no answer can come, so do not wait for the deadline
                 self._out_of_time(slot)
 
     async def _connect(self) -> None:
         """Make one attempt to connect to the next node, racing the others (core/race.py).
 
-        On success, `_connection` is set. After a failure, `_pause_s` is the pause before the next
+        On success, `_connection` is set. A failure may set `_pause_s`, the pause before the next
         attempt. A failure that no retry can fix, such as a wrong secret, fails all calls.
         """
         search = self.search
         race = LeaderRace(search, clock())
         await asyncio.sleep(search.dial_delay_s(clock()))
         search.dialling(clock())
-        self._dialled = race.first
-        dial_s = race.dial_s
+        self._dialled_address = race.first
+        dial_limit_s = race.dial_s
         connection = None
         try:
-            connection = await dial(self.nodes.endpoint, math.inf, race)
+            connection = await dial(self.nodes.endpoint, math.inf, race)  # the race has the limits
             wrong_node_error = None
             if search.shards.wants_map(connection):  # a shard's node: read the map of shards first
                 read = Read(Kind.READ, LOCAL_MAP, Kind.READ_REPLY, PROBE_ID)
-                await ask_on(connection, read, max(dial_s, ROUND_TRIPS * connection.round_trip_s))
+                read_limit_s = max(dial_limit_s, ROUND_TRIPS * connection.round_trip_s)
+                await ask_on(connection, read, read_limit_s)
                 wrong_node_error = search.shards.take_map(connection, read.answer)
             if wrong_node_error is None:
-                wrong_node_error = search.stranger(connection)  # None if it is in our cluster
+                # For a node of another cluster, this returns an error or raises RefusedError.
+                wrong_node_error = search.stranger(connection)
         except (OSError, FrameError, MalformedError) as error:
             race.retry_first()  # if another address had won the race, dial the first one next
-            if refused := search.locked_out(race.address, error, dial_s):  # a useless credential
-                self._refuse_all(refused)
+            if credential_error := search.locked_out(race.address, error, dial_limit_s):
+                self._refuse_all(credential_error)
                 return
             deadlines = [slot.deadline for slot in self.in_flight.values()]
             last_deadline = max(deadlines, default=0.0)
-            self._pause_s = search.not_reached(race.address, error, dial_s, clock(), last_deadline)
+            self._pause_s = search.not_reached(
+                race.address, error, dial_limit_s, clock(), last_deadline
+            )
             return
         except RefusedError as error:
             if connection is not None:
                 connection.close()
-            if race.retry_first():
+            has_other_address_won = race.retry_first()
+            if has_other_address_won:  # dial the first address next, without a pause
                 return
-            if connection is not None:  # the node is of another cluster
-                await self._ask_other_shard(outage_s=math.inf)  # the shard may be elsewhere now
+            # With a connection, the error is from `stranger`: another cluster has this address.
+            if connection is not None:
+                # Our shard may have been replaced. Ask another shard, as after a long outage, and
+                # reroute the calls that can move. Only the remaining ones are refused.
+                await self._ask_other_shard(outage_s=math.inf)
             self._refuse_all(error)
             return
         if wrong_node_error is not None:
@@ -523,11 +551,11 @@ class AsyncLink(LoopOwner, SlotPool):
         self._use_connection(connection)
 
     def _use_connection(self, connection: AsyncConnection) -> None:
-        """Make a greeted connection the link's own, and start to receive its frames."""
+        """Make a newly opened connection the link's own, and start to receive its frames."""
         now = clock()
-        self.search.arrived(connection, now)
+        self.search.arrived(connection, now)  # records the node's name and round trip
         self._connection = connection
-        self._write_now = True
+        self._node_spoke_last = True  # so our first frame is written at once, and not batched
         self.nodes.grant = connection.grant  # the rights that the node gave to the token
         self._liveness.connected(connection.address, now)
         if self._liveness.needs_refresh(now):  # the regular probe, which lists the members, is due
@@ -546,9 +574,10 @@ class AsyncLink(LoopOwner, SlotPool):
         address = self._connection.address
         self._drop()
         if self.in_flight:
+            # `dialled=False`: an open connection has failed, and not an attempt to connect.
             self._pause_s = self.search.failed(address, error, clock(), dialled=False)
             self._start_search()
-        elif not self._half_close:
+        elif not self._half_close:  # after a half-close, the node is expected to disconnect
             self.nodes.left(address, clock())  # the next call tries the other nodes first
 
     def _drop(self) -> None:
@@ -558,16 +587,18 @@ class AsyncLink(LoopOwner, SlotPool):
         self._connection.close()
         self._connection = None
         self._is_ready = False
-        self.has_moved_calls = False
+        self.has_moved_calls = False  # this flag asks for the connection to be closed, as it now is
         self._outgoing.clear()
         for slot in list(self.in_flight.values()):
             self.forget_sent(slot)
-            self._wake(slot)
+            self._wake_if_streaming(slot)
+            # Do not retry a cancelled call, unless it is a dequeue or lease. Such a call keeps its
+            # `request`, because its answer may have messages that must be returned.
             if slot.future is None and slot.request is None:
-                self.discard(slot)  # cancelled, so it is not retried
+                self.discard(slot)
 
     @staticmethod
-    def _wake(slot: CallSlot) -> None:
+    def _wake_if_streaming(slot: CallSlot) -> None:
         """Wake a streaming caller, which may have to act when the connection is lost or back."""
         if slot.streaming and slot.future is not None and not slot.future.done():
             slot.future.set_result(slot)
@@ -581,12 +612,14 @@ class AsyncLink(LoopOwner, SlotPool):
 
     def forget_sent(self, slot: CallSlot) -> None:
         """Mark the slot's requests to be sent again."""
-        # A session cannot expire while its request waits at a live node. So the time limit for
-        # retries counts from the last probe that the node answered.
+        # A request may be sent again only for a limited time, because its session could expire.
+        # That cannot happen while the request waits for messages at a live node. So restart that
+        # time at the last probe that the node answered.
         if slot.waits:
-            slot.session.heard(self._liveness.received_until)
+            last_answered_probe_at = self._liveness.received_until
+            slot.session.heard(last_answered_probe_at)
         slot.exchange.connection_lost()
-        slot.trouble = None
+        slot.trouble = None  # forget this call's own refusals, and so reset its back-off
 
     def close(self) -> None:
         """Close the link now and fail all calls in flight. In a forked child, do nothing."""
@@ -616,23 +649,25 @@ class AsyncLink(LoopOwner, SlotPool):
     def _end_all(self) -> None:
         """Fail every call in flight, because the client was closed."""
         for slot in list(self.in_flight.values()):
-            self.end(
-                slot,
-                NoAnswerError("the client was closed", slot.exchange.known, slot.exchange.resume),
-            )
+            was_not_executed = slot.exchange.known
+            resume_token = slot.exchange.resume  # lets the caller ask for the outcome later
+            self.end(slot, NoAnswerError("the client was closed", was_not_executed, resume_token))
 
     # --- the timer
 
     def _schedule_check(self, now: float) -> None:
         """Set the timer for the next deadline or the next check of the node, whichever is first.
-        This is called when a call begins to wait, and when the link has connected."""
+        This is called when a call begins to wait, and when the link has connected.
+
+        A connection to a shard that has been idle for very long is dropped first, because its node
+        may be gone. The new call then dials that node again.
+        """
         if self._timer is None:  # the link was idle
-            # After a long idle time, the node may be gone. `begin` then dials it again.
             if self._is_ready and self._liveness.is_stale(now):
                 self.search.target = self.address
                 self._drop()
             self._liveness.heard(now)  # the idle time does not count as the node's silence
-        self._liveness.hurry()  # probe after the usual quiet period again
+        self._liveness.hurry()  # each answered probe delays the next one; undo that delay
         self._set_timer(now, min(self._earliest_deadline, now + self._quiet_s))
 
     def _set_timer(self, now: float, at: float) -> None:
@@ -649,11 +684,11 @@ class AsyncLink(LoopOwner, SlotPool):
         self._timer_at = math.inf
         if now >= self._earliest_deadline:
             self._end_overdue(now)
-        if self._is_ready and self._liveness.needs_refresh(now):
+        if self._is_ready and self._liveness.needs_refresh(now):  # of the list of members
             self._probe(now)
         # Calls may time out before the node counts as silent. So keep checking it as long as
         # something was written after its last frame, even if no call is left.
-        is_reply_expected = self._is_ready and not self._write_now
+        is_reply_expected = self._is_ready and not self._node_spoke_last
         if self.in_flight or is_reply_expected:
             check_at = math.inf
             if self._is_ready:
@@ -663,8 +698,8 @@ class AsyncLink(LoopOwner, SlotPool):
                     self._on_lost(error)
             self._set_timer(now, min(self._earliest_deadline, check_at, now + QUIET_S_MAX))
         elif self.has_moved_calls and self._connection is not None:
-            # Cancelled calls were ended on a second connection (cancelled.py). The node counts them
-            # as in flight on this one until it is closed.
+            # Cancelled calls have moved to a second connection, to be ended there (cancelled.py).
+            # The node counts them as in flight on this one until it is closed.
             self._drop()
 
     def _check_node(self, now: float) -> float:
@@ -683,7 +718,9 @@ class AsyncLink(LoopOwner, SlotPool):
         assert self._connection is not None
         self.flush()
         self._connection.write(self._liveness.probe)
-        self._liveness.probed(now, session_clock())
+        # `now` is for measuring the round trip. The second time is compared with the send times of
+        # requests, which sessions take from `session_clock`.
+        self._liveness.probed(now, covers=session_clock())
 
     def _probe_answered(self, kind: int, body: bytes) -> None:
         """Process the reply to a probe."""

@@ -71,7 +71,8 @@ class Links:
         if limit_s is None:
             limit_s = self._internal_limit_s
         # The router yields the command, and any reads that are needed to find its shard.
-        router = Router(CallerState(self._client_state), limit_s, limit_s)
+        router = Router(CallerState(self._client_state), timeout_s=limit_s, limit_s=limit_s)
+        # A request's `wait_s` adjusts its limit: the router uses it to deduct the time spent.
         return await follow(
             router.send(command), lambda request: self._run(request, limit_s + request.wait_s)
         )
@@ -88,27 +89,31 @@ class Links:
             return await asyncio.sleep(request.wait_s)
         self.home.check_owner()  # a forked child that runs its parent's loop renews nothing
         link = self.at(request.nodes or self.home.nodes)
-        turns = link.lanes.internal  # limits the internal calls in flight
-        if not turns.take(1):
-            limit_s -= await link.wait_for_turn(turns, limit_s)
+        limiter = link.lanes.internal  # limits the internal calls in flight
+        has_room = limiter.take(1)
+        if not has_room:
+            waited_s = await link.wait_for_turn(limiter, limit_s)
+            limit_s -= waited_s
         # A slot holds the state of one call on the link, including its session.
-        slot = link.take(writes=isinstance(request, Command), turns=turns)
-        link.internal.add(slot.number)
+        slot = link.take(writes=isinstance(request, Command), turns=limiter)
+        link.internal.add(slot.number)  # so that closing the client does not interrupt the call
         try:
             if isinstance(request, Question):
-                read: Any = Read(request.kind, request.body, request.reply_kind, slot.next_id())
-                read.about = request.about  # the name or slot that decides its shard
-                await link.begin(slot, read, limit_s)
-                result = request.read(CallerState(self._client_state), read.answer)
+                exchange: Any = Read(request.kind, request.body, request.reply_kind, slot.next_id())
+                exchange.about = request.about  # decides the shard of a read that names no key
+                await link.begin(slot, exchange, limit_s)
+                decode = request.read
+                result = decode(CallerState(self._client_state), exchange.answer)
             else:
                 slot.session.submit(request.command)
                 await link.begin(slot, slot.session, limit_s)
                 result = result_of(request, slot.reply())
         except BaseException as error:
-            # If the cluster has no room for a new session, the previous one can run the request.
+            # After a pause, a slot's session is replaced. If the cluster has refused the new
+            # session for lack of room, the request is retried in the previous one.
             can_fall_back = isinstance(error, RefusedError) and fallback_of(slot.session)
             link.internal.discard(slot.number)
-            link.discard(slot)  # if it can fall back, this gives the slot the previous session
+            link.discard(slot)  # frees it, with the previous session if any; the retry takes it
             if can_fall_back:
                 return await self._run(request, limit_s)
             raise
@@ -135,9 +140,10 @@ class Links:
         now, and wait until their messages are returned and all background tasks have ended.
         """
         await asyncio.sleep(0)  # let ending consumer loops return their messages
-        while self._tasks or any(cancelled.parked for cancelled in self.cancelled.values()):
-            for cancelled in list(self.cancelled.values()):
-                cancelled.end_parking()
+        # `self.cancelled` has a CancelledCalls object for each link.
+        while self._tasks or any(calls.parked for calls in self.cancelled.values()):
+            for calls in list(self.cancelled.values()):
+                calls.end_parking()
             if self._tasks:
                 await asyncio.wait(self._tasks, return_when=asyncio.FIRST_COMPLETED)
             else:
@@ -149,12 +155,13 @@ class Links:
         self._is_closed = True
         for task in self._tasks:
             task.cancel()
-        for link, cancelled in self.cancelled.items():
-            cancelled.stop_timer()
+        for link, cancelled_calls in self.cancelled.items():  # this dict has every link
+            cancelled_calls.stop_timer()  # the timer that would end those calls later
             link.close()
 
     async def wait_closed(self) -> None:
-        """Wait until the tasks that `close` cancelled have made their reports."""
+        """Wait until the tasks that `close` has cancelled have ended, and all sockets are
+        closed."""
         if self._tasks:
             await asyncio.wait(self._tasks)
         for link in list(self.by_nodes.values()):

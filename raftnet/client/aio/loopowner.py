@@ -28,7 +28,8 @@ class LoopOwner:
         )
 
     def check_owner(self) -> None:
-        """Raise NoAnswerError if called from another event loop or process."""
+        """Raise NoAnswerError if called from another event loop or process. The error reports an
+        unknown outcome (`known=False`), because the owner may have sent the request already."""
         if self.process != this_process():
             raise NoAnswerError(FORKED, known=False)
         if self.loop is not asyncio.get_running_loop():

@@ -55,12 +55,13 @@ class CallSlot:
 
     def __init__(self, number: int, nodes: Nodes) -> None:
         self.number = number
-        self.nodes = nodes
+        self.nodes = nodes  # stands for the link's cluster, and has its shard number
         # Every request id has the slot's number in its low bits, so a reply leads to its slot.
         self.ids = itertools.count(number, SLOTS_MAX)
         self.session: ClientSession = new_session(nodes.shard, self.ids)
-        self.used = session_clock()  # when the session was last used
-        self.written = self.used  # when its latest write began
+        # Two times by `session_clock`, which keeps running while the machine is suspended:
+        self.used = session_clock()  # when the session was last in use, including waits at the node
+        self.written = self.used  # when its latest command began
         self.exchange: Exchange = self.session  # what the call sends: the session, or a Read
         self.request: Command | None = None  # the command in flight
         self.future: asyncio.Future[CallSlot] | None = None
@@ -68,7 +69,7 @@ class CallSlot:
         self.waits = False  # the request may wait at the node
         self.streaming = False  # the future is resolved at each answer
         self.trouble: FailureState | None = None  # the refusals that only this call got
-        self.turns: Turns | None = None  # where its call has taken a turn
+        self.turns: Turns | None = None  # the limiter that gets the call's turn back
         self.weight = 1  # how many calls that turn counts for
         self._reply: Reply | None = None
 
@@ -100,10 +101,11 @@ class SlotPool:
     """The slots of one link, both free and in flight."""
 
     def __init__(self, nodes: Nodes) -> None:
-        self.slot_sessions = SlotSessions()  # of streams; named after slots of the store
+        # The idle sessions of `enqueue_stream`. They do not belong to any CallSlot.
+        self.slot_sessions = SlotSessions()
         self.nodes = nodes
         self.in_flight: dict[int, CallSlot] = {}  # by slot number
-        self.lanes = Lanes()
+        self.lanes = Lanes()  # the limits on calls in flight, one for each kind of call
         self._numbers = itertools.count(1)
         self._free: list[CallSlot] = []  # most recently used last
 
@@ -122,13 +124,15 @@ class SlotPool:
         slot.weight = weight
         if writes:
             now = session_clock()
-            # After a pause, this process may be one of several restored copies, which must not
-            # share a session (core/replacement.py). A session that was never answered is replaced
-            # too.
-            if now - slot.written >= PAUSE_S or not slot.session.acknowledged:
-                slot.session = session_after(
-                    slot.session, now - slot.used, self.nodes.shard, slot.ids
-                )
+            # If no command was sent for PAUSE_S, this process may meanwhile have been saved as an
+            # image, and restored several times. The copies must not share a session
+            # (core/replacement.py). A session is continued only if it is more recent, and has had
+            # an answer.
+            since_last_write_s = now - slot.written
+            if since_last_write_s >= PAUSE_S or not slot.session.acknowledged:
+                idle_s = now - slot.used  # shorter if that write has waited for messages
+                # This returns a new session, which uses the slot's request ids.
+                slot.session = session_after(slot.session, idle_s, self.nodes.shard, slot.ids)
             slot.used = slot.written = now
         return slot
 
@@ -136,17 +140,19 @@ class SlotPool:
         """Free the slot of a finished call. Its session must have no unanswered requests."""
         self.in_flight.pop(slot.number, None)
         slot._reply = slot.request = slot.trouble = None
-        slot.exchange = slot.session  # a Read may hold an answer of megabytes
+        # After a read, `exchange` still holds the answer, which may be megabytes. Release it.
+        slot.exchange = slot.session
         self._free.append(slot)
-        turns, slot.turns = slot.turns, None
-        if turns is not None:
-            turns.release(slot.weight)
+        limiter, slot.turns = slot.turns, None
+        if limiter is not None:
+            limiter.release(slot.weight)  # a large command has counted as several calls
 
     def discard(self, slot: CallSlot) -> None:
         """Free a slot whose session may still get answers, and give the slot another session.
 
-        That is usually a new one. But if the cluster had no room for the discarded session, it is
-        the slot's previous session.
+        Usually the slot gets a new session. But the cluster may have refused the current one for
+        lack of room, while it still has the session that the slot used before. The slot then
+        continues that earlier session (core/replacement.py).
         """
         fallback = fallback_of(slot.session)
         if fallback is None:
@@ -164,7 +170,8 @@ class SlotPool:
             self.give_back(slot)
 
     def used_sessions(self) -> list[CallSlot]:
-        """Empty the pool, and return the free slots whose sessions the cluster still has."""
+        """Remove all free slots from the pool, and return those whose session should be closed.
+        Such a session has had an answer, and was last used less than SESSION_IDLE_S ago."""
         free_slots, self._free = self._free, []
         now = session_clock()
         return [

@@ -101,8 +101,8 @@ class Lanes:
     def __init__(self) -> None:
         self.reads = Turns(CALLS_MAX)
         self.writes = Turns(CALLS_MAX)
-        self.settling = Turns(CALLS_MAX)
-        self.waits = Turns(WAITS_MAX)  # also streams, which may last as long
+        self.settling = Turns(CALLS_MAX)  # ack, nack and the like (SETTLING in core/bursts.py)
+        self.waits = Turns(WAITS_MAX)  # long calls: waits for messages, and streams of enqueues
         self.internal = Turns(CALLS_MAX)  # the library's own commands, such as renewals
 
     def close_for_program(self) -> None:
