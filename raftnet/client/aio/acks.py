@@ -36,10 +36,13 @@ class AsyncAcks(AckPipeline):
         self, client: AsyncRunner, held: HeldLeases, say: Callable[[str], None], queue: bytes
     ) -> None:
         super().__init__(client, held, say, queue)
-        self._links = client._for_this_loop
-        self._link = self._links.home  # of the shard that has the slot
-        self._taken: tuple[CallSlot, _Reader] | None = None  # only while replies are missing
-        self._resumes: Resumes | None = None  # of the latest `confirm`
+        self._links = client._for_this_loop  # the event loop's links, one to each shard
+        # The link in use. It starts as that to the client's own cluster, and `_send` switches it to
+        # the queue's shard.
+        self._link = self._links.home
+        self._slot_and_reader: tuple[CallSlot, _Reader] | None = None  # while replies are missing
+        # The function that decides whether to retry after a timeout. `confirm` sets it.
+        self._should_retry: Resumes | None = None
 
     def is_usable(self) -> bool:
         """Return whether the caller may use the pipeline. Beyond the base class's conditions, the
@@ -54,9 +57,9 @@ class AsyncAcks(AckPipeline):
         """Send the new acknowledgements. Return whether all of them are written to the socket."""
         if self._unsent:
             self._send()
-        if self._taken is None:
+        if self._slot_and_reader is None:  # no reply is missing, so everything was written
             return True
-        slot, _ = self._taken
+        slot, _ = self._slot_and_reader
         return self._link.has_written(slot) and not self._moved
 
     async def confirm(
@@ -68,7 +71,7 @@ class AsyncAcks(AckPipeline):
         After a timeout, the function `resumes` decides whether to keep trying. If the caller is
         cancelled or fails, the messages that the lease gets are returned to their queue.
         """
-        self._resumes = resumes
+        self._should_retry = resumes
         if not self and lease is None:  # `not self`: nothing is unconfirmed
             return None
         replies: list[Reply] = []  # receives the lease's reply
@@ -80,8 +83,11 @@ class AsyncAcks(AckPipeline):
             if error := reader.result():
                 raise error
         except BaseException:
-            self._resumes = None  # the task's next call must not wait without a limit
+            # Stop retrying after timeouts. The caller's next call waits for the reader, and would
+            # otherwise wait without a limit.
+            self._should_retry = None
             if lease is not None and not self._link.loop.is_closed():
+                # Return the messages in a background task. The caller's next call waits for that.
                 giving_back = self._links.start(self._give_back(reader, lease, replies))
                 self._client._precede_next_call(giving_back)
             raise
@@ -106,12 +112,12 @@ class AsyncAcks(AckPipeline):
             self._give_up(error)
 
     async def _settle(self) -> None:
-        """Wait for all acknowledgements before the task's next call. If that times out, raise
-        NoAnswerError for that call. Other errors are ignored."""
+        """Wait for all acknowledgements. The task that runs the consume() loop calls this before it
+        sends any other request."""
         try:
             await self.confirm()
         except RaftnetError as error:
-            fail_next_call(error)
+            fail_next_call(error)  # raises NoAnswerError after a timeout, and ignores other errors
 
     async def _give_back(self, reader: _Reader, lease: Command[Any], replies: list[Reply]) -> None:
         """Put the messages of a lease back into their queue, because its caller was cancelled."""
@@ -124,21 +130,22 @@ class AsyncAcks(AckPipeline):
     ) -> _Reader:
         """Send the new acknowledgements, followed by `lease` if it is given, and return the task
         that reads the replies. That task appends the lease's reply to `replies`."""
-        if self._taken is not None:
-            slot, reader = self._taken
+        if self._slot_and_reader is not None:
+            slot, reader = self._slot_and_reader
             if reader.done():  # it was cancelled before it began, and so has not freed the slot
                 self._free(slot, is_intact=False)
-        if self._taken is None:
+        if self._slot_and_reader is None:
             self._link = self._links.at(self._shard())
             slot = self._link.take(writes=True)
             self._link.internal.add(slot.number)  # closing the client does not interrupt it
             reader = self._links.start(self._read_all(slot))
-            self._taken = slot, reader
+            self._slot_and_reader = slot, reader
 
         link = self._link
         limit_s = self._client._timeout_s
-        # If the link has found that the queue moved, it has answered all commands with MOVED and
-        # restarted the session at 1. Read those replies before their numbers are used again.
+        # If the queue has moved, the link itself may have made up a MOVED reply for every command,
+        # and restarted the session's sequence numbers at 1. Process those replies before new
+        # commands get the same sequence numbers.
         if slot.session.next_sequence == 1:
             self._read(slot.session)
         self._submit(slot.session, lease, replies)
@@ -160,17 +167,18 @@ class AsyncAcks(AckPipeline):
                 while session.unanswered:
                     assert slot.future is not None
                     try:
-                        await slot.future
+                        await slot.future  # `resume` and `_send` put a new future here
                     except NoAnswerError as error:
-                        # Retry if `_resumes` allows it; otherwise this raises the error.
-                        self._link.resume(slot, error, self._client._timeout_s, self._resumes)
-                self._read(session)
+                        # Retry if `_should_retry` allows it; otherwise this raises the error.
+                        self._link.resume(slot, error, self._client._timeout_s, self._should_retry)
+                self._read(session)  # process the replies that the session has collected
                 if not self._moved:
                     break
+                # Acknowledge at the new shard, with a separate command of the library's own.
                 await self._links.run_internal(self._ack_moved())
         except BaseException as error:
             with contextlib.suppress(RaftnetError):
-                self._read(session)
+                self._read(session)  # process the replies that came before the error
             self._free(slot, is_intact=False)
             if isinstance(error, RaftnetError):
                 return error
@@ -181,12 +189,12 @@ class AsyncAcks(AckPipeline):
     def _free(self, slot: CallSlot, is_intact: bool) -> None:
         """Return the slot to the link. Unless its session `is_intact`, the session is abandoned,
         and the unconfirmed acknowledgements are sent again later in a new one."""
-        self._taken = None
-        self._link.internal.discard(slot.number)
+        self._slot_and_reader = None
+        self._link.internal.discard(slot.number)  # the set of slots that the library itself uses
         if is_intact:
             self._link.give_back(slot)
         else:
-            self._link.discard(slot)
+            self._link.discard(slot)  # frees the slot, and gives it another session
             self._forget_session()
         if not self:  # nothing is unconfirmed
             self._unregister()  # the task's later calls need not wait for this pipeline

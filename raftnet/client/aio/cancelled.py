@@ -52,9 +52,9 @@ class CancelledCalls:
         self._start = start
         self._run_internal = run_internal
         self.parked: dict[int, _Parked] = {}  # by slot number, oldest first
-        self.park_s = PARK_S
+        self.park_s = PARK_S  # becomes 0 when the client closes
         self._timer: asyncio.TimerHandle | None = None
-        link.on_abandoned = self._on_abandoned
+        link.on_abandoned = self._on_unawaited_end
 
     # --- cancelling a call
 
@@ -70,15 +70,19 @@ class CancelledCalls:
             if future.exception() is not None:
                 self._link.discard(slot)
                 return
-            slot = future.result()  # the answer had already arrived
+            # The answer had already arrived. The result is the slot that holds it, which is another
+            # call's if `_hand_over` has passed that call's messages on.
+            slot = future.result()
         slot.future = None
         request = slot.request
         session = slot.session
         assert request is not None
-        if not returns.takes(request.command):
-            slot.request = None  # nothing to return; it may still be executed, as documented
-        if not session.unanswered:
-            self._on_abandoned(slot, error=None)
+        takes_messages = returns.takes(request.command)
+        if not takes_messages:  # the command may still be executed, but no message can be lost
+            slot.request = None
+        is_answered = not session.unanswered
+        if is_answered:
+            self._on_unawaited_end(slot, error=None)
         elif session.known:  # it was never sent, or always refused
             self._link.discard(slot)
         elif slot.request is not None:  # a dequeue or lease that is in flight
@@ -102,7 +106,8 @@ class CancelledCalls:
 
         The parked call must have its answer already, or be a wait that ends within `limit_s`.
         """
-        # Requests are compared by `marked`, the part that stays the same when a call is repeated.
+        # Only a dequeue or lease (`takes`) can adopt a call. It needs `marked`, the part of the
+        # command that stays the same in a repeated call, which `can_adopt` compares.
         if request.marked is None or not returns.takes(request.command):
             return None
         now = clock()
@@ -111,7 +116,8 @@ class CancelledCalls:
             assert earlier is not None
             if not returns.can_adopt(request, earlier):
                 continue
-            if not slot.session.unanswered:
+            is_answered = not slot.session.unanswered
+            if is_answered:
                 future = self._link.loop.create_future()
                 slot.future = future
                 future.set_result(slot)
@@ -125,7 +131,7 @@ class CancelledCalls:
 
     # --- answers to abandoned calls
 
-    def _on_abandoned(self, slot: CallSlot, error: RaftnetError | None) -> None:
+    def _on_unawaited_end(self, slot: CallSlot, error: RaftnetError | None) -> None:
         """Handle the end of a call that nobody awaits. `error` is None if it was answered.
 
         Messages in the answer go to another waiting call, or stay parked. In all other cases the
@@ -153,10 +159,11 @@ class CancelledCalls:
             future = other.future
             if future is None or future.done():
                 continue
+            # The other call must ask for such messages (calls/returns.py).
             if other.request is None or not returns.can_adopt(other.request, slot.request):
                 continue
             self.parked.pop(slot.number, None)
-            future.set_result(slot)
+            future.set_result(slot)  # its caller continues with this slot, which holds the reply
             other.future = None
             self._park(other)
             return True
@@ -177,11 +184,13 @@ class CancelledCalls:
                 continue
             if not slot.session.unanswered:
                 del self.parked[slot.number]
-                self._start(self._put_back(slot))
+                self._start(self._return_messages(slot))
             elif slot.waits or slot.number not in self._link.in_flight:
+                # The request may be waiting for messages at the node. Or its call has failed just
+                # after it was cancelled, and the outcome is unknown. Both must be sent again.
                 del self.parked[slot.number]
                 waiting.append(slot)
-            else:  # its answer is on the way
+            else:  # its answer is on the way; use PARK_S, because `park_s` is 0 while closing
                 self.parked[slot.number] = _Parked(slot, now + PARK_S)
         if waiting:
             self._start(self._end_waits(waiting))
@@ -195,7 +204,9 @@ class CancelledCalls:
         link = self._link
         second_link = AsyncLink(link.nodes, half_close=True)
         second_link.search.target = link.address or None  # dial the same node
-        link.has_moved_calls = True  # makes the link drop its connection once it is idle
+        # The node counts these requests as in flight on the first connection until that is closed.
+        # So have the first link drop its connection once no call is left on it.
+        link.has_moved_calls = True
         futures = []
         for slot in slots:
             link.in_flight.pop(slot.number, None)
@@ -203,28 +214,29 @@ class CancelledCalls:
             futures.append(second_link.begin(slot, slot.session, RESEND_S, waits=True))
         try:
             outcomes = await asyncio.gather(*futures, return_exceptions=True)
-        except asyncio.CancelledError:
+        except asyncio.CancelledError:  # as when closing the client has run out of time
             unanswered = [slot for slot in slots if slot.session.unanswered]
             self._report_unknown(unanswered, "timed out")
             raise
         finally:
             second_link.close()
         for slot, outcome in zip(slots, outcomes, strict=True):
-            slot.future = None
+            slot.future = None  # `begin` has set one, but the slot is still a cancelled call's
             if isinstance(outcome, RaftnetError):
-                self._on_abandoned(slot, outcome)
+                self._on_unawaited_end(slot, outcome)
             else:
-                self._on_abandoned(slot, error=None)
+                self._on_unawaited_end(slot, error=None)
 
-    async def _put_back(self, slot: CallSlot) -> None:
+    async def _return_messages(self, slot: CallSlot) -> None:
         """Return the messages in the slot's reply to their queue, and report dequeued messages that
         could not be returned."""
         request = slot.request
         payload = _messages_in(slot)
         assert request is not None
-        self._link.give_back(slot)
+        self._link.give_back(slot)  # frees only the slot
         try:
-            await follow(returns.give_back(request, payload), self._run_internal)
+            return_commands = returns.give_back(request, payload)  # a generator of commands
+            await follow(return_commands, self._run_internal)  # sends each of them
         except (RaftnetError, asyncio.CancelledError) as error:
             if request.command[OPERATION_AT] == Operation.DEQUEUE:  # a lease expires anyway
                 self._report(
@@ -267,16 +279,17 @@ class CancelledCalls:
         """Fail the program's calls in flight, because the client is closing. The library's own
         (`internal`) calls continue.
 
-        A dequeue or lease that may have been executed is parked. Any messages that it takes then go
-        back to their queue, so its error can say that it had no effect (`known=True`).
+        An error with `known=True` tells the caller that its call had no effect. That also holds for
+        a dequeue or lease that may have been executed: it is parked, and any messages that it takes
+        go back to their queue.
         """
-        self._link.lanes.close_for_program()
+        self._link.lanes.close_for_program()  # fails the calls that wait for their turn to be sent
         for slot in list(self._link.in_flight.values()):
             future = slot.future
-            exchange = slot.exchange
+            exchange = slot.exchange  # the call's session, or its read
             if future is None or future.done() or slot.number in self._link.internal:
                 continue
-            if exchange.known:
+            if exchange.known:  # certainly not executed
                 error = NoAnswerError("the client was closed during the call", known=True)
             elif slot.request is not None and returns.takes(slot.request.command):
                 error = NoAnswerError("the client was closed during the call", known=True)

@@ -65,8 +65,9 @@ REPEAT_S = 2.0
 LOOK_S = 60.0  # how long a process may assume that its cluster is still unsharded
 TRANSITION_S = 600.0 + 2 * LOOK_S  # after that, no plain session has a reply any more
 FIRST_SHARD_S = 2.0  # shard 1 counts as down after this time, longer than a usual failover
-# An acknowledgement that changes nothing, because every shard answers it with MOVED.
-_ONLY_MOVED = Command(queuecommands.encode_ack([(0, MOVED_DELIVERY)]), lambda *_: None)
+# The dummy command: an acknowledgement that changes nothing, because every shard answers it with
+# MOVED.
+_DUMMY_COMMAND = Command(queuecommands.encode_ack([(0, MOVED_DELIVERY)]), lambda *_: None)
 
 
 class _NamedSession(ClientSession):
@@ -83,9 +84,10 @@ class _NamedSession(ClientSession):
 
     @property
     def resume(self) -> str | None:  # type: ignore[override]
-        """The resume token, or None if this process has not sent the command, or was always
-        refused."""
-        if super().known:  # no attempt of this process can have been executed
+        """The token with which a caller can ask for the command's outcome later. It is None if this
+        process has not sent the command, or was always refused."""
+        was_not_executed_for_this_process = super().known
+        if was_not_executed_for_this_process:
             return None
         return super().resume
 
@@ -128,8 +130,9 @@ class FirstShard:
 
 
 def _is_unanswered(task: asyncio.Task[Reply]) -> bool:
-    """Return whether a finished request was cancelled, timed out, or was not let into the
-    cluster."""
+    """Return whether a finished request has failed to get a reply from the shard. That is so if it
+    was cancelled or timed out, if the client's credential was refused, or if another cluster has
+    replaced the shard."""
     if task.cancelled():
         return True
     error = task.exception()
@@ -145,12 +148,12 @@ async def send_idempotent(
 ) -> Reply:
     """Send the only command of the named `session`, and return the reply.
 
-    With `only_asks`, the command is not executed if the cluster does not know the session, and
-    RefusedError SESSION_EXPIRED is raised. `first_shard`, if given, limits the wait for shard 1
-    when another shard owns the command.
+    `only_asks` requires that the cluster already knows the session. If it does not, nothing is
+    executed, and RefusedError SESSION_EXPIRED is raised. `first_shard` is an optional helper that
+    stops waiting for shard 1 while that is down. It is used only for the commands of other shards.
 
     Raises RefusedError if the command was not executed, and NoAnswerError if the outcome is
-    unknown. That error's `resume` is None if this call sent nothing.
+    unknown. That error has no resume token (`resume`) if this call sent nothing.
     """
     routes = client._routes
     subjects = subjects_of(command.command[OPERATION_AT:])  # the names that decide its shard
@@ -171,17 +174,18 @@ async def send_idempotent(
     # Soon after the sharding, the plain session at shard 1 may have an earlier reply.
     if routes.map and clock() < routes.sharded_at + TRANSITION_S and 1 not in routes.map.lost:
         ask_shard_1 = functools.partial(
-            _send, client, routes.nodes_of(1), session, _ONLY_MOVED, only_asks, command.wait_s
+            _send, client, routes.nodes_of(1), session, _DUMMY_COMMAND, only_asks, command.wait_s
         )
-        earlier: Reply | None
+        earlier: Reply | None  # None if shard 1 is down
         try:
             if first_shard is None or routes.map.owner_of(slot) == 1:
                 earlier = await ask_shard_1()
             else:
                 earlier = await first_shard.reply(ask_shard_1)
-            if earlier is not None and not is_moved(earlier):
+            if earlier is not None and not is_moved(earlier):  # the dummy's own reply is MOVED
                 return earlier
         except RefusedError as error:
+            # If shard 1 does not know the plain session, it has no earlier reply: continue below.
             if error.code != ErrorCode.SESSION_EXPIRED:
                 raise
 
@@ -198,12 +202,13 @@ async def _read_map(client: AsyncClient) -> None:
     try:
         await client._route(client._router().find_map())
     except NoAnswerError as error:
-        # The outcome is unknown, because another process may have sent the command.
+        # The caller's idempotent command fails with this error. That command's outcome is unknown,
+        # because another process may have sent it.
         raise NoAnswerError(str(error), known=False, problem=error.problem) from None
     except RefusedError as error:
         if not is_too_old(error):  # nodes that are too old for shards have no map
             raise
-    routes.unsharded_until = asked_at + LOOK_S
+    routes.unsharded_until = asked_at + LOOK_S  # ignored if there is a map
 
 
 async def _send_to_owner(
@@ -214,8 +219,10 @@ async def _send_to_owner(
     subjects: list[Subject],
 ) -> Reply:
     """Send the command to the shard that owns its first subject (a name or slot), and follow MOVED
-    to any new owner."""
+    to any new owner. With `only_asks`, the shard must already know the session, or it refuses the
+    command."""
     router = client._router()
+    # The router's methods return the requests that find a shard, and `client._route` runs them.
     nodes = await client._route(router.owner(slot_of(subjects[0])))
     while True:
         try:
@@ -226,6 +233,7 @@ async def _send_to_owner(
         try:
             nodes = await client._route(router.follow(subjects, nodes))
         except NoAnswerError as error:
+            # This process got MOVED, but another one may have had the command executed.
             raise NoAnswerError(
                 f"the request timed out (outcome unknown): {error.problem}",
                 known=False,
@@ -244,33 +252,37 @@ async def _send(
 ) -> Reply:
     """Send the command to the shard `nodes`, repeat it every REPEAT_S, and return the reply.
 
-    With `only_asks`, it is not executed unless the cluster knows the session. Another process may
-    have sent a command in this session that waits for messages. `earlier_wait_s` is the length of
-    that wait, and extends the time limit.
+    With `only_asks`, the shard must already know the session, or it refuses the command.
+
+    Another process may have sent a command in this session that waits for messages.
+    `earlier_wait_s` is the length of that wait, and extends the time limit.
     """
     link = client._for_this_loop.at(nodes)
     wait_s = max(command.wait_s, earlier_wait_s)
-    # Borrow a CallSlot, the state of one call on the connection, and give it the named session. Its
-    # own session is restored below, or the next call would have to open a new one.
-    slot = link.take()
-    own_session = slot.session
-    slot.session = _NamedSession(session, next_sequence=1, request_ids=slot.ids, late=only_asks)
-    slot.session.submit(command.command)
-    future = link.begin(slot, slot.session, wait_s + client.timeout_s, waits=wait_s > 0)
+    # Borrow a CallSlot, the state of one call on the connection, and put the named session into it.
+    # The CallSlot's usual session is restored below, or the next call would have to open a new one.
+    call_slot = link.take()
+    own_session = call_slot.session
+    # `late` forbids the command to open the session, which must therefore exist at the shard.
+    call_slot.session = _NamedSession(
+        session, next_sequence=1, request_ids=call_slot.ids, late=only_asks
+    )
+    call_slot.session.submit(command.command)
+    future = link.begin(call_slot, call_slot.session, wait_s + client.timeout_s, waits=wait_s > 0)
     try:
         while True:
             done, _ = await asyncio.wait([future], timeout=REPEAT_S)
             if done:
                 break
-            link.repeat(slot)
+            link.repeat(call_slot)
         await future  # raises the call's error, if any
-        return slot.reply()
+        return call_slot.reply()
     finally:
-        slot.session = own_session
-        link.give_back(slot)
+        call_slot.session = own_session
+        link.give_back(call_slot)
 
 
-class _OldestForms(ClientState):
+class _OldestFormsState(ClientState):
     """A ClientState that never uses the newest form of a command."""
 
     @property
@@ -292,17 +304,18 @@ class IdempotentClient(AsyncClient):
         # No super().__init__: this client owns nothing that must be closed.
         self._client = client
         self._perform_once = perform
-        self._commands = itertools.count()  # counts the commands that were sent
+        self._command_counter = itertools.count()
         self.servers = client.servers
         self._nodes = client._nodes
         self._timeout_s = client.timeout_s
         self._links = None
-        self._client_state = _OldestForms(client._nodes)
+        self._client_state = _OldestFormsState(client._nodes)
         self._routes = client._routes
         self._client_state.routes = client._routes
-        # Leased messages are later acknowledged through the real client.
+        # A state's `client` later acknowledges the leased messages. Use the same one as `client`
+        # does, because this IdempotentClient sends only one command.
         self._client_state.client = client._client_state.client
-        self._own = CallerState(self._client_state)
+        self._caller_state = CallerState(self._client_state)
 
     def queue(self, name: str = "default") -> "IdempotentQueue":
         """Return the queue of that name."""
@@ -311,7 +324,7 @@ class IdempotentClient(AsyncClient):
     @property
     def _caller(self) -> CallerState:  # type: ignore[override]
         """The state of the calling task. This client has only one caller."""
-        return self._own
+        return self._caller_state
 
     @property
     def _for_this_loop(self) -> Links:
@@ -323,8 +336,9 @@ class IdempotentClient(AsyncClient):
         return await self._client._ask(question)
 
     async def _send(self, request: Command[Any]) -> Any:
-        """Run the client's only command through `perform`. Raises RaftnetError for a second one."""
-        if next(self._commands) > 0:
+        """Run the client's only command. Raises RaftnetError for a second one."""
+        commands_sent = next(self._command_counter)
+        if commands_sent > 0:
             raise RaftnetError(
                 "bug in raftnet: two commands were sent with one idempotency key; "
                 "only the first was executed"
@@ -339,8 +353,9 @@ def _refusal(operation: str) -> MalformedError:
 
 
 def _refused(operation: str) -> Any:
-    """Return a property that raises MalformedError, to replace a method that takes several
-    requests. `operation` names the method in the error."""
+    """Return a property that raises MalformedError. It replaces a method that would send several
+    requests, because an idempotency key covers only one. `operation` names the method in the
+    error."""
 
     def refuse(_: object) -> NoReturn:
         raise _refusal(operation)

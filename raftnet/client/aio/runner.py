@@ -79,29 +79,34 @@ class AsyncRunner(ClientBase):
     def __init__(self, nodes: Nodes, timeout_s: Time | None, resume: Resume | None) -> None:
         super().__init__(nodes, timeout_s, resume)
         self._links: Links | None = None
-        self._idle_connections: IdleConnections | None = None  # for questions to one node
-        self._guard: Guard | None = None  # awaits the replies to those questions
+        # A Question with an `address` goes to that node, on a connection of its own. The program
+        # may set a pool for such connections, and a function that awaits each reply and can give up
+        # early.
+        self._idle_connections: IdleConnections | None = None
+        self._guard: Guard | None = None
         self._taskless_state = _TaskState(self._client_state)  # used outside any task
-        # By the task's id(). Every call looks here, and a WeakKeyDictionary is much slower.
+        # Each task's pending writes and latest results, by its id(). Every call looks here, and a
+        # WeakKeyDictionary is much slower.
         self._task_states: dict[int, _TaskState] = {}
 
     async def _close(self, limit_s: float) -> None:
         """Fail the calls in flight, finish the background work, and close sessions and connections.
 
-        Returning messages and closing the sessions may take `limit_s`, or the client's time limit
-        if that is shorter.
+        The acknowledgements of consume() loops are awaited first, with their own time limit. After
+        that, `limit_s` limits the time for returning the messages of cancelled calls and closing
+        the sessions. The client's time limit applies if it is shorter.
         """
         if self._idle_connections is not None:
             self._idle_connections.close()
         if self._links is None:
             return
-        links = self._for_this_loop
+        links = self._for_this_loop  # `_links`, unless the event loop or the process has changed
         self._links = None
-        for cancelled in links.cancelled.values():
-            cancelled.end_calls()
+        for calls_of_link in links.cancelled.values():  # one object for each link
+            calls_of_link.end_calls()  # fails the program's calls in flight
         with contextlib.suppress(TimeoutError):
             try:
-                await self._finish_pipelines()
+                await self._finish_pipelines()  # waits for the acknowledgements
                 async with asyncio.timeout(min(limit_s, self._timeout_s)):
                     await links.settle()  # return the messages of cancelled calls
                     closing = []
@@ -146,7 +151,8 @@ class AsyncRunner(ClientBase):
             )
         links = Links(self._client_state, self._nodes, self._timeout_s)
         self._links = links
-        self._nodes.awaited = links.home.awaited  # describes what the calls are waiting for
+        # `Client.awaited` calls this function for a text that says what the calls are waiting for.
+        self._nodes.awaited = links.home.awaited
         self._pipelines.clear()  # the pending acknowledgements belong to the old loop
         return links
 
@@ -170,16 +176,18 @@ class AsyncRunner(ClientBase):
         return state
 
     async def _settle(self, data: bytes = b"", start: int = OPERATION_AT) -> None:
-        """Wait for this task's unfinished streams and acknowledgements, which must be executed
-        before its next call.
+        """Wait for this task's earlier writes that are still in flight, so that they are executed
+        before its next call. These are messages of `enqueue_stream`, and acknowledgements.
 
-        `data[start:]` is that call's command, if it is given. On a sharded store, the command
-        cannot see the effect of acknowledgements on another shard, so it does not wait for those.
+        `data[start:]` is the next call's command. If it concerns only other shards than some
+        acknowledgements, it cannot see their effect, and does not wait for them. Without `data`,
+        this waits for everything.
         """
-        for settle in list(self._caller.unsettled):
-            if self._routes.is_needed and self._is_apart(settle, data[start:]):
-                continue  # these acknowledgements go to another shard
-            await settle()
+        for wait_for_writes in list(self._caller.unsettled):  # a list of functions
+            is_sharded = self._routes.is_needed
+            if is_sharded and self._is_apart(wait_for_writes, data[start:]):
+                continue  # these acknowledgements go to another shard than the command
+            await wait_for_writes()
 
     def _precede_next_call(self, task: "asyncio.Task[None]") -> None:
         """Make the current task's next call wait for a background task."""
@@ -226,75 +234,75 @@ class AsyncRunner(ClientBase):
         """Run a command at its shard, in the session of a slot, and return its result."""
         links = self._for_this_loop
         caller = self._caller  # its `newest` gets the fields of this command's resume token
-        client_state = self._client_state
-        command, _, wait_s, marked, nodes, resumes = request
+        client_state = self._client_state  # its `resumed` lists the request to resume, if any
+        command, _, wait_s, identity, nodes, retry_if = request
         if nodes is not None:  # the request names its shard
             link = links.at(nodes)
         else:
             link = links.home
-            if caller.unsettled:  # the task's streams and acknowledgements go first
+            if caller.unsettled:  # the task has earlier writes in flight: wait for them
                 await self._settle(command)
             if self._routes.is_needed:  # the store is sharded
                 owner = self._routes.direct(command, OPERATION_AT)
                 if owner is None or client_state.resumed:
                     return await self._route_command(request)
                 link = links.by_nodes.get(owner) or links.at(owner)
-        if marked is None:  # the bytes by which a resume token recognizes the command
-            marked = command
+        if identity is None:  # the bytes by which a resume token recognizes the command
+            identity = command
         limit_s = wait_s + self._timeout_s
         cancelled = links.cancelled[link]
         sent_at = time.time()
-        adopted = resumed = None
+        adopted = earlier = None
         if cancelled.parked and not client_state.resumed:
             adopted = cancelled.adopt(request, limit_s)
         if adopted is not None:  # a cancelled call has already sent this request
             slot, future = adopted
             session = slot.session  # its last sequence number is that request's
-            caller.newest = session.session, session.next_sequence - 1, marked, sent_at
+            caller.newest = session.session, session.next_sequence - 1, identity, sent_at
         else:
             turns = link.lanes.writes  # each kind of call has its own limit (turns.py)
             if wait_s > 0:
                 turns = link.lanes.waits
             elif command[OPERATION_AT] in SETTLING:
-                turns = link.lanes.settling
+                turns = link.lanes.settling  # ack, nack and the like
             weight = 1 + len(command) // BYTES_PER_CALL  # a large command counts as several calls
             if not turns.take(weight):
                 caller.newest = None  # if it is cancelled now, there is nothing to resume
                 limit_s -= await link.wait_for_turn(turns, min(limit_s, self._timeout_s), weight)
                 sent_at = time.time()
-            slot = link.take(writes=True, turns=turns, weight=weight)
+            slot = link.take(writes=True, turns=turns, weight=weight)  # sets the time `written`
             if client_state.resumed:
-                resumed = self._resume(link, slot, marked)
-                if resumed is not None:
-                    sent_at = resumed.sent
+                earlier = self._resume(link, slot, identity)
+                if earlier is not None:
+                    sent_at = earlier.sent
             session = slot.session
-            caller.newest = session.session, session.next_sequence, marked, sent_at
+            caller.newest = session.session, session.next_sequence, identity, sent_at
             session.submit(command)
             future = link.begin(slot, session, limit_s, wait_s > 0, now=slot.written)
         slot.request = request
         try:
             while True:
                 try:
-                    slot = await future  # may be the slot of a cancelled call
+                    slot = await future  # another slot if a cancelled call hands over its messages
                     break
-                except NoAnswerError as error:  # retry if `resumes` allows it, or else raise
-                    future = link.resume(slot, error, max(wait_s, 0.0) + self._timeout_s, resumes)
+                except NoAnswerError as error:  # retry with a new time limit, or raise
+                    future = link.resume(slot, error, max(wait_s, 0.0) + self._timeout_s, retry_if)
             result = result_of(request, slot.reply())
         except MalformedError as error:  # the reply does not fit the command
             link.discard(slot)  # the session's next request would let the cluster delete that reply
-            if resumed is None:
+            if earlier is None:
                 raise
-            raise client_state.keep_resumed(resumed, error) from error
+            raise client_state.keep_resumed(earlier, error) from error
         except RaftnetError as error:
             if slot.future is future:  # or else `close` has taken over the slot
                 link.free_after_error(slot)
-            if fallback_of(session) is not None:  # no room for a new session: use the old one
-                return await self._send(request)
+            if fallback_of(session) is not None:  # the cluster had no room for this session
+                return await self._send(request)  # the freed slot has its previous session again
             has_moved = nodes is None and self._routes.should_follow(error)
             if not has_moved or not isinstance(error, RefusedError):
                 raise
             remaining = shortened(request, began=slot.deadline - self._timeout_s)
-            return await self._route_command(remaining, error, was_resumed=resumed is not None)
+            return await self._route_command(remaining, error, was_resumed=earlier is not None)
         except BaseException:
             cancelled.abandon(slot, future)  # parks the call if it may have taken messages
             raise
@@ -309,8 +317,8 @@ class AsyncRunner(ClientBase):
         """Send a command through a Router to the shard that owns its names, and return its result.
 
         A command for several shards is split, and its parts run concurrently. `refusal` is the
-        MOVED that an earlier attempt got. `was_resumed` says that this attempt was sent in the
-        session of a resumed request, and the command is then not split.
+        MOVED that an earlier attempt got. `was_resumed` says that the earlier attempt used the
+        session of a resumed request. The command is then not split.
         """
         router = self._router(request.wait_s)
         if not was_resumed:
@@ -319,30 +327,33 @@ class AsyncRunner(ClientBase):
                 calls = [self._route_command(part.command) for part in parts]
                 results = await asyncio.gather(*calls, return_exceptions=True)
                 return router.join(request, parts, results)
-        return await self._route(router.command(request, refusal, was_resumed))
+        steps = router.command(request, refusal, was_resumed)  # to find the shard and send it there
+        return await self._route(steps)
 
     async def _route(self, steps: Operation) -> Any:
         """Run the requests and pauses with which a Router finds a shard, and return the result. If
         the client is closed meanwhile, the next request raises NoAnswerError instead of being
         sent."""
-        links = self._for_this_loop
+        links_at_start = self._for_this_loop  # returns `_links`, and creates them if necessary
 
         def perform(request: Any) -> Any:
-            if self._links is not links:  # closing the client drops its links
+            if self._links is not links_at_start:  # closing the client drops its links
+                # `known=True`: the request was certainly not executed.
                 raise NoAnswerError("the client was closed during the call", known=True)
             return self._perform(request)
 
         return await follow(steps, perform)
 
-    def _resume(self, link: AsyncLink, slot: CallSlot, marked: bytes) -> Resumed | None:
+    def _resume(self, link: AsyncLink, slot: CallSlot, identity: bytes) -> Resumed | None:
         """Give the slot the session of the earlier request that the client was told to resume.
 
-        Returns that request, or None if another call has resumed it already. `marked` identifies
-        the command that is about to be sent. If the earlier request was a different one, this frees
-        the slot and raises MalformedError.
+        Returns that request, or None if another call has resumed it already. `identity` is the
+        command that is about to be sent, without any values that vary between calls. If the earlier
+        request was a different command, this frees the slot and raises MalformedError.
         """
         try:
-            taken = self._client_state.take_resumed(marked, slot.ids)
+            # The session's frames must have the slot's request ids, by which replies find the slot.
+            taken = self._client_state.take_resumed(identity, request_ids=slot.ids)
         except MalformedError:
             link.give_back(slot)
             raise
@@ -362,15 +373,16 @@ class AsyncRunner(ClientBase):
         limit_s = wait_s + self._timeout_s
         if kind == _WATCH:
             nodes = self._routes.owner_of(slot_of(decode_watch(body).name))
-            link = self._for_this_loop.at(nodes)
-            event = await _next_change(link, body, question.while_value, wait_s)
+            links = self._for_this_loop
+            # Wait for a change of the key. With `while_value`, wait only while it has that value.
+            event = await _next_change(links.at(nodes), body, question.while_value, wait_s)
             if event is None:
                 return None
             return read(caller, event)
         if kind == PAUSE:
             return await asyncio.sleep(wait_s)
         if address is not None:
-            reply = await self._ask_by_name(address, question, limit_s)
+            reply = await self._ask_at_address(address, question, limit_s)
             return read(caller, reply)
 
         links = self._for_this_loop
@@ -378,8 +390,8 @@ class AsyncRunner(ClientBase):
             link = links.at(shard)
         else:
             link = links.home
-            if caller.unsettled:  # the task's streams and acknowledgements go first
-                if kind == _READ:
+            if caller.unsettled:  # the task has earlier writes in flight: wait for them
+                if kind == _READ:  # has a command at the offset READ_AT, which shows its shard
                     await self._settle(body, READ_AT)
                 else:
                     await self._settle()
@@ -405,12 +417,13 @@ class AsyncRunner(ClientBase):
             return read(caller, exchange.answer)  # type: ignore[arg-type]
         except RefusedError as error:
             if shard is None and self._routes.should_follow(error):  # the name has moved
-                # The argument is negative, and deducts the time that has passed from the limit.
-                router = self._router(slot.deadline - self._timeout_s - clock())
+                # Added to the router's time limit, so that the retry ends by the same deadline.
+                limit_change_s = slot.deadline - self._timeout_s - clock()
+                router = self._router(limit_change_s)
                 return await self._route(router.question(question, error))
             raise
 
-    async def _ask_by_name(self, name: str, question: Question, limit_s: float) -> bytes:
+    async def _ask_at_address(self, name: str, question: Question, limit_s: float) -> bytes:
         """Ask the node that calls itself by the address `name`, and return the body of its reply.
 
         Behind a mapped port, that address is unreachable. The second attempt then uses another
@@ -445,11 +458,12 @@ class AsyncRunner(ClientBase):
 async def _next_change(
     link: AsyncLink, watch: bytes, while_value: bytes | None, wait_s: float
 ) -> bytes | None:
-    """Send the WATCH request `watch`, and return the body of the event with the key's next change.
-    Returns None if no event came within `wait_s`.
+    """Send the WATCH request `watch`, and return the body of the event with the next change of the
+    watched key. Returns None if no event came within `wait_s`.
 
-    With `while_value`, the first event has the key's current value. The watch then waits only if
-    that value equals `while_value`, and returns the first event if nothing changes.
+    With `while_value`, the node first sends an event with the key's current value. If that value
+    differs from `while_value`, this event is returned at once. Otherwise the watch continues, and
+    this event is returned only if nothing changes within `wait_s`.
     """
     answer = None
     timeout_s = None
@@ -462,7 +476,7 @@ async def _next_change(
             try:
                 await link.begin(slot, exchange, math.inf)
             finally:
-                answer = exchange.answer
+                answer = exchange.answer  # the latest event, which is kept also after a timeout
                 if link.is_connected and not link.loop.is_closed():
                     link.write(exchange.unwatch(slot.next_id()))
                 link.give_back(slot)
@@ -480,9 +494,10 @@ def _end_sessions(link: AsyncLink, limit_s: float) -> "list[asyncio.Future[CallS
     for slot in link.used_sessions():
         slot.session.submit(commands.encode_close())
         futures.append(link.begin(slot, slot.session, limit_s))
-    # The idle sessions of streams come with their CLOSE submitted, but need a slot to be sent.
+    # `enqueue_stream` keeps its own sessions, outside the CallSlots. Those that were used in the
+    # last SESSION_IDLE_S come with a CLOSE submitted. Each borrows a CallSlot to send it.
     for session in link.slot_sessions.closing(SESSION_IDLE_S):
         slot = link.take()
-        session.reconnect(slot.ids)
+        session.reconnect(request_ids=slot.ids)  # so that the reply finds this CallSlot
         futures.append(link.begin(slot, session, limit_s))
     return futures

@@ -57,9 +57,12 @@ async def queues_page(
 ) -> tuple[queues.Names, bytes]:
     """Return one page of queue names like Client.queues_page, from as few shards as possible.
 
-    With `beside`, only the shard that owns the queue of that name is asked. Otherwise a `prefix`
-    such as b"mail/" has a whole root, so only that root's shard is asked. The result is not
-    filtered by `prefix`, and is complete only for names that have it.
+    With `beside`, only the shard that owns the queue of that name is asked. Otherwise, if `prefix`
+    contains a whole root, as b"mail/" does, only that root's shard is asked. In all other cases,
+    every shard is asked.
+
+    The page is complete for the names that begin with `prefix`, but may also have other names. The
+    second result is the `after` of the next page, or b"" at the end.
     """
     if beside:
         about = beside

@@ -37,7 +37,7 @@ class AsyncStream:
         self._client = client
         self._encode = encode
         self._refusals = refusals
-        self._queue_slot = slot_of(queue)  # the queue's slot in the store
+        self._hash_bucket = slot_of(queue)  # computed from the name; decides the queue's shard
         self._used_at = 0.0  # when the session was last used, by `session_clock`
 
     async def ids(self, messages: MessagesAndNone) -> AsyncIterator[int | RefusedError]:
@@ -45,26 +45,28 @@ class AsyncStream:
         until all earlier ones are answered."""
         client = self._client
         encode = self._encode
-        unsettled = client._caller.unsettled
-        self._links = client._for_this_loop
-        nodes = await client._route(client._router().owner(self._queue_slot))
+        before_next_call = client._caller.unsettled  # functions that this task's calls await first
+        self._links = client._for_this_loop  # the event loop's links, one to each shard
+        nodes = await client._route(client._router().owner(self._hash_bucket))
         link = self._links.at(nodes)
-        turns = link.lanes.waits  # limits the long calls in flight
-        if not turns.take(1):
-            await link.wait_for_turn(turns, client.timeout_s)
-        self._connect(nodes)
+        limiter = link.lanes.waits  # limits the long calls in flight
+        has_room = limiter.take(1)
+        if not has_room:
+            await link.wait_for_turn(limiter, client.timeout_s)
+        self._connect(nodes)  # sets `_link` and `_slot`, which change if the queue moves
+        # Reuse a recent session of a stream into this hash bucket, or get a new one.
         session = self._session = self._link.slot_sessions.take(
-            self._queue_slot, self._slot.ids, SESSION_IDLE_S
+            self._hash_bucket, request_ids=self._slot.ids, idle_s=SESSION_IDLE_S
         )
-        unsettled.append(self.settle)  # the task's other calls await this first
+        before_next_call.append(self.settle)
         try:
             async for message in _as_async(messages):
                 if message is not None:
                     session.submit(encode(message_data(message)))
-                    if not session.full:  # collect a whole frame before sending
+                    if not session.full:  # less than a whole frame is unsent: collect more
                         continue
                     await self._progress(waits=False)
-                    while session.full:  # no room for more: wait for answers
+                    while session.full:  # that frame is still unsent: answers will make room
                         await self._progress()
                 else:
                     await self.settle()
@@ -76,11 +78,11 @@ class AsyncStream:
                     yield message_id
             for message_id in self._take_ids():  # answered while another call waited
                 yield message_id
-            self._link.slot_sessions.give_back(self._queue_slot, session, self._used_at)
+            self._link.slot_sessions.give_back(self._hash_bucket, session, self._used_at)
         finally:
             # The requests in flight continue, and their answers are ignored.
-            turns.release(1)
-            unsettled.remove(self.settle)
+            limiter.release(1)
+            before_next_call.remove(self.settle)
             self._link.give_back(self._slot)
 
     def _connect(self, nodes: Nodes) -> None:
@@ -103,12 +105,12 @@ class AsyncStream:
         future for the next answer."""
         link = self._link
         slot = self._slot
-        link.check_owner()
+        link.check_owner()  # raises an error in another event loop or process
         if slot.future is not None and slot.future.done():
             slot.future.result()  # raises an error that came while nobody waited
-        limit_s = self._client.timeout_s  # between two answers
+        limit_s = self._client.timeout_s  # the longest wait for the next answer
         if slot.number in link.in_flight:
-            link.expect(slot, limit_s)
+            link.expect(slot, limit_s)  # sets the new future, as `begin` does below
             link.send(slot)
         else:
             link.begin(slot, self._session, limit_s, streaming=True)
@@ -130,18 +132,19 @@ class AsyncStream:
         except RaftnetError as error:
             if not client._routes.should_follow(error):  # any error but MOVED
                 raise
-            session.connection_lost()
+            session.connection_lost()  # marks the unanswered messages to be sent again
             nodes = await client._route(
-                client._router().follow_session(self._queue_slot, self._link.nodes, session)
+                client._router().follow_session(self._hash_bucket, self._link.nodes, session)
             )
             self._link.give_back(self._slot)
             self._connect(nodes)
-            session.reconnect(self._slot.ids)
+            session.reconnect(request_ids=self._slot.ids)
 
 
 async def _as_async(messages: MessagesAndNone) -> AsyncIterator[str | bytes | None]:
     """Yield the items of a plain or asynchronous iterable. With a plain one, other tasks get to run
-    after every _YIELD_EVERY items."""
+    after every _YIELD_EVERY items. An item is a message, or None, which asks the stream to wait for
+    its answers."""
     if isinstance(messages, AsyncIterable):
         async for message in messages:
             yield message
