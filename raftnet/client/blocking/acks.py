@@ -40,13 +40,13 @@ class BlockingAcks(AckPipeline):
     ) -> None:
         super().__init__(client, held, say, queue)
         self._lock = threading.RLock()
-        # Whether the channel is being used. If that is so for a caller that has just got the lock,
-        # the caller is a signal handler that has interrupted this code.
+        # Whether the channel is being used. A caller that gets the lock and finds this flag set is
+        # a signal handler that has interrupted this code.
         self._is_busy = False
-        self._taken: tuple[Pool, Channel] | None = None  # only while replies are missing
-        self._is_written = True  # whether all posted acknowledgements are written to the socket
+        self._pool_and_channel: tuple[Pool, Channel] | None = None  # only while replies are missing
+        self._is_written = True  # whether all that `post` has taken is written to the socket
         self._thread: RepeatingThread | None = None
-        self._has_posted = False  # since the thread last checked
+        self._has_sent_lately = False  # whether the loop has sent any since the last check
 
     def post(self) -> bool:
         """Send the new acknowledgements. Return whether all of them are written to the socket."""
@@ -55,7 +55,7 @@ class BlockingAcks(AckPipeline):
         if not self._lock.acquire(blocking=False):
             return False
         try:
-            self._is_busy = self._has_posted = True
+            self._is_busy = self._has_sent_lately = True
             self._is_written = False
             if self._thread is None:
                 self._start_thread()
@@ -68,14 +68,14 @@ class BlockingAcks(AckPipeline):
                 acknowledged_before = session.acknowledged
                 # Send, and take the replies that have already arrived.
                 link.turn(session, clock() + self._client._timeout_s, block=False)
-                # Process the replies, if any have arrived.
+                # Process the replies if new ones have arrived, or if none is missing.
                 if session.acknowledged != acknowledged_before or not session.unanswered:
                     self._read(session)
                 self._is_written = not (session.has_unsent or self._moved)
-        except RaftnetError:  # `confirm` tries again, and raises the error
-            self._discard()
+        except RaftnetError:  # `confirm` sends them again, and raises the error
+            self._discard_channel()
         except BaseException:
-            self._discard(was_interrupted=True)
+            self._discard_channel(was_interrupted=True)
             raise
         finally:
             self._is_busy = False
@@ -110,22 +110,23 @@ class BlockingAcks(AckPipeline):
         if self._process != this_process():
             return
         try:
+            # With `gives_up`, a failed request causes the warning, and no exception.
             self._wait(min(limit_s, self._client._timeout_s), gives_up=True)
-        except NoAnswerError:  # the background thread has held the lock all that time
-            self._stop_waiting()
+        except NoAnswerError:  # so this is a timeout on the lock, which the background thread holds
+            self._stop_waiting()  # gives the warning, and keeps later calls from waiting for them
         finally:
             self._end_thread()
 
     def _settle(self) -> None:
-        """Wait for all acknowledgements before the program's next call in this thread. If that
-        times out, raise NoAnswerError for that call. Other errors are ignored."""
+        """Wait for all acknowledgements. The thread that runs the consume() loop calls this before
+        it sends any other request."""
         if self._process != this_process():  # a forked child leaves them to its parent
             self._unregister()
             return
         try:
             self._wait(self._client._timeout_s)
         except RaftnetError as error:
-            fail_next_call(error)
+            fail_next_call(error)  # raises NoAnswerError after a timeout, and ignores other errors
 
     def _wait(
         self,
@@ -137,8 +138,11 @@ class BlockingAcks(AckPipeline):
     ) -> None:
         """Take the lock, send what is pending, and wait for all replies, for at most `limit_s`.
 
-        The reply to `lease` is appended to `replies`. With `gives_up`, a failure of the requests is
-        reported instead of raised. Raises NoAnswerError if the lock is not free in time. Does
+        The reply to `lease` is appended to `replies`. After a timeout, the function `resumes`
+        decides whether to retry. With `gives_up`, a failed request causes a warning instead of an
+        exception.
+
+        If the lock is not free in time, this raises NoAnswerError with an unknown outcome. It does
         nothing in a signal handler that has interrupted the use of the channel.
         """
         deadline = clock() + limit_s
@@ -147,8 +151,9 @@ class BlockingAcks(AckPipeline):
         was_busy = self._is_busy  # true only in such a signal handler: the lock is reentrant
         try:
             self._is_busy = True
-            # `self` is true while any acknowledgement is unconfirmed.
-            if not was_busy and (self or self._taken or lease):
+            # There is work if an acknowledgement is unconfirmed (`self` is then true), a channel
+            # must go back to its pool, or a lease must be sent.
+            if not was_busy and (self or self._pool_and_channel or lease):
                 self._exchange(deadline, lease, replies, resumes)
         except RaftnetError as error:
             if not gives_up:
@@ -166,7 +171,11 @@ class BlockingAcks(AckPipeline):
         resumes: Resumes | None,
     ) -> None:
         """Send the pending acknowledgements and `lease`, read all replies, and return the channel
-        to its pool. After any exception, the channel is discarded. The caller holds the lock."""
+        to its pool.
+
+        The reply to `lease`, if there is one, is appended to `replies`. After any exception, the
+        channel is discarded. The caller holds the lock.
+        """
         channel = self._channel()
         try:
             self._submit(channel.session, lease, replies)
@@ -174,26 +183,27 @@ class BlockingAcks(AckPipeline):
                 if channel.session.unanswered:
                     self._client._run(channel, channel.session, deadline)
             except NoAnswerError as error:
-                # Retry if the function `resumes` allows it; otherwise this raises the error.
+                # `_continue` retries as long as the function `resumes` allows it, and then raises.
                 self._client._continue(channel, error, resumes)
             self._read(channel.session)
             if self._moved:  # these acknowledgements belong to another shard
                 self._client._route(self._ack_moved(), stop=None)
         except RaftnetError:
-            self._discard()
+            self._discard_channel()
             raise
         except BaseException:  # such as Ctrl-C
             try:
-                if self._leases:  # a lease is in flight, and may have taken messages
+                lease_commands_in_flight = self._leases
+                if lease_commands_in_flight:  # they may have taken messages
                     self._await_lease(channel)
             finally:
-                self._discard(was_interrupted=True)
+                self._discard_channel(was_interrupted=True)
             raise
         self._unregister()  # later calls need not wait for this pipeline
-        self._is_written = True
-        taken, self._taken = self._taken, None
-        assert taken is not None
-        pool, _ = taken
+        self._is_written = True  # no acknowledgement is left to write; `post` returns this flag
+        borrowed, self._pool_and_channel = self._pool_and_channel, None
+        assert borrowed is not None
+        pool, _ = borrowed
         pool.give_back(channel)
 
     def _await_lease(self, channel: Channel) -> None:
@@ -207,32 +217,37 @@ class BlockingAcks(AckPipeline):
     def _channel(self) -> Channel:
         """Return the pipeline's channel, and take one from the pool of the queue's shard if
         needed."""
-        if self._taken is None:
+        if self._pool_and_channel is None:
             pool = self._client._pool_of(self._shard())
-            self._taken = pool, pool.take(writes=True)
-        _, channel = self._taken
+            self._pool_and_channel = pool, pool.take(writes=True)
+        _, channel = self._pool_and_channel
         return channel
 
-    def _discard(self, was_interrupted: bool = False) -> None:
+    def _discard_channel(self, was_interrupted: bool = False) -> None:
         """Close the channel after a failure. The unconfirmed acknowledgements are sent again later,
-        in a new session."""
-        taken, self._taken = self._taken, None
-        if taken is not None:
-            pool, channel = taken
+        in a new session.
+
+        `was_interrupted` says that the cause was an exception such as Ctrl-C. The acknowledgements
+        may then have been executed, so a stale receipt in the repeat is not reported as a lost
+        lease.
+        """
+        borrowed, self._pool_and_channel = self._pool_and_channel, None
+        if borrowed is not None:
+            pool, channel = borrowed
             pool.discard(channel)
         self._forget_session(was_interrupted)
         if not self:  # nothing is unconfirmed
-            self._unregister()
+            self._unregister()  # later calls need not wait for this pipeline
 
     def _watch(self) -> None:
-        """Read the missing replies if the loop is busy with a long job, and then end the background
-        thread.
+        """Check whether the loop is busy with a long job. If so, read the missing replies for it.
 
-        That thread calls this every WATCH_S. The job counts as long if the loop has posted nothing
-        since the previous call.
+        The background thread calls this every WATCH_S. A job counts as long if the loop has sent no
+        acknowledgement since the previous check. Once the replies are read, the thread has no work
+        left and ends. The next acknowledgement starts a new one.
         """
-        has_posted, self._has_posted = self._has_posted, False
-        if has_posted or not self._lock.acquire(blocking=False):
+        has_sent, self._has_sent_lately = self._has_sent_lately, False
+        if has_sent or not self._lock.acquire(blocking=False):
             return
         try:
             # A refusal is ignored here. The loop's next request gets it again, and raises it.

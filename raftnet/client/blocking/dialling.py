@@ -53,7 +53,7 @@ class _Attempts:
         self._race = race
         self._endpoint = endpoint
         self._greets = greets
-        self._dials: dict[Attempt, Dial] = {}
+        self._dials: dict[Attempt, Dial] = {}  # a Dial holds the attempt's socket
         self._look_ups: dict[Attempt, LookUp] = {}
 
     def end_overdue(self, now: float) -> None:
@@ -80,10 +80,10 @@ class _Attempts:
             self._race.began(attempt, clock())
 
     def wait(self, seconds: float) -> Dial | None:
-        """Wait for at most `seconds` until an attempt makes progress. Returns the winner's dial, or
-        None if there is no winner yet."""
+        """Wait for at most `seconds` until an attempt makes progress. Returns the Dial object that
+        holds the winner's socket, or None if there is no winner yet."""
         longest_s = _WAIT_S_MAX
-        if self._look_ups:
+        if self._look_ups:  # a look-up has no socket to wait for, so it must be polled
             longest_s = _LOOK_UP_CHECK_S
         seconds = max(0.0, min(seconds, longest_s))
         if self._dials:

@@ -37,9 +37,10 @@ class LookUp:
         try:
             self._thread = threading.Thread(target=self._run, name="raftnet look-up", daemon=True)
             start_thread(self._thread)
-        except RuntimeError as error:  # this interpreter can start no such thread
-            if is_foreign(error):
+        except RuntimeError as error:
+            if is_foreign(error):  # the program itself has raised it, as from a signal handler
                 raise
+            # No thread can be started, as when the interpreter is exiting. So do the look-up here.
             self._run()
 
     def _run(self) -> None:

@@ -47,9 +47,12 @@ class Channel:
     def __init__(self, link: Link, session: ClientSession, used: float, turns: Turns):
         self.link = link
         self.session = session
-        self.used = used  # session_clock() when it was last taken
+        # Three times by `session_clock`:
+        self.used = used  # when the channel was last taken
         self.written = used  # when its latest write began
-        self.session_used = used  # like `written`, or when that write stopped waiting at the node
+        # When the session was last in use. That is the start of its latest write, or the end if
+        # that write has waited for messages.
+        self.session_used = used
         # Stands for the channel's call in `turns.running`. It is a weak reference, so that the turn
         # ends even if an interrupt loses the channel.
         self.turn = weakref.ref(self, turns.running.discard)
@@ -58,24 +61,29 @@ class Channel:
         hash(self.turn)
 
     def end(self, deadline: float, wait: bool = True, others: SlotSessions | None = None) -> None:
-        """Close the channel's session, the idle stream sessions in `others`, and the connection.
+        """Close the channel's session and its connection.
 
-        With `wait`, this waits for the node's answers until the deadline. Without a connection no
-        session is closed, and each expires by itself.
+        `others` has the idle sessions of `enqueue_stream`, which are closed too. With `wait`, this
+        waits for the node's answers until the deadline.
+
+        A session that was unused for SESSION_IDLE_S or longer is left to expire by itself. So are
+        all sessions if there is no connection.
         """
         link = self.link
-        session = self.session
+        own_session = self.session
         link.leave_silent_node()  # disconnects if another call has found the node unresponsive
         with contextlib.suppress(RaftnetError):
             sessions = []
             if others and link.connection:
-                sessions = others.closing(SESSION_IDLE_S)  # each with its CLOSE submitted
-            if session.acknowledged and session_clock() - self.session_used < SESSION_IDLE_S:
-                session.submit(commands.encode_close())
-                sessions.insert(0, session)
+                sessions = others.closing(SESSION_IDLE_S)  # the recent ones, with a CLOSE submitted
+            last_used_at = self.session_used
+            if own_session.acknowledged and session_clock() - last_used_at < SESSION_IDLE_S:
+                own_session.submit(commands.encode_close())
+                sessions.insert(0, own_session)
+            # Each `link.turn` sends and receives once.
             for session in sessions:
                 if link.connection is not None:
-                    link.turn(session, deadline, block=wait)  # sends and receives once
+                    link.turn(session, deadline, block=wait)
                 while wait and session.unanswered and link.connection is not None:
                     link.turn(session, deadline)
         link.close()
@@ -94,7 +102,7 @@ class Pool:
     def _start_empty(self) -> None:
         """Start without channels or sessions, at creation and again in a forked child."""
         self._free: deque[Channel] = deque()  # the most recently used is on the right
-        self.slot_sessions = SlotSessions()
+        self.slot_sessions = SlotSessions()  # the idle sessions of `enqueue_stream`
         self._turns = Turns()
         self._process = this_process()  # set last, because other threads may be taking channels
 
@@ -117,22 +125,22 @@ class Pool:
             channel = free.pop()
         except IndexError:
             channel = Channel(self._link.sibling(), self.new_session(), session_clock(), turns)
-        # If some call in this process has found this node unresponsive, disconnect from it now.
+        # `unanswered_at` lists the nodes that calls in this process have found unresponsive.
         if unanswered_at:
-            channel.link.leave_silent_node()
+            channel.link.leave_silent_node()  # disconnects if its own node is one of them
         if deadline is not None:
             turns.running.add(channel.turn)
         now = channel.used = session_clock()
         if writes:
-            # After a pause, this process may be one of several restored copies, which must not
-            # share a session (core/replacement.py). A session that was never answered is replaced
-            # too.
-            if now - channel.written >= PAUSE_S or not channel.session.acknowledged:
+            # If no command was sent for PAUSE_S, this process may meanwhile have been saved as an
+            # image, and restored several times. The copies must not share a session
+            # (core/replacement.py). A session is continued only if it is more recent, and has had
+            # an answer.
+            since_last_write_s = now - channel.written
+            if since_last_write_s >= PAUSE_S or not channel.session.acknowledged:
+                idle_s = now - channel.session_used  # shorter if that write has waited for messages
                 channel.session = session_after(
-                    channel.session,
-                    now - channel.session_used,
-                    self._link.nodes.shard,
-                    self._request_ids,
+                    channel.session, idle_s, self._link.nodes.shard, self._request_ids
                 )
             channel.session_used = channel.written = now
         return channel
@@ -182,7 +190,7 @@ class Pool:
         """Give each idle channel a new session, and forget the old ones without closing them. The
         cluster then keeps their replies until they expire, so that a request can still be
         resumed."""
-        self.slot_sessions.clear()
+        self.slot_sessions.clear()  # also forget the idle sessions of `enqueue_stream`
         for _ in range(len(self._free)):
             with contextlib.suppress(IndexError):  # a call has taken it
                 channel = self._free.popleft()
@@ -190,11 +198,14 @@ class Pool:
                 self._free.append(channel)
 
     def close(self, deadline: float) -> None:
-        """Close the idle channels now, and each busy one when it is returned."""
+        """Close the idle channels now, and each busy one when it is returned. The nodes' answers
+        are awaited until the deadline."""
         self._closed = True
         while self._free:
-            with contextlib.suppress(IndexError):  # another thread closes it
-                self._free.pop().end(deadline, others=self.slot_sessions)
+            with contextlib.suppress(IndexError):  # another thread has just taken the last channel
+                channel = self._free.pop()
+                # The first connected channel also closes the idle sessions of `enqueue_stream`.
+                channel.end(deadline, others=self.slot_sessions)
 
     def _end_idle(self) -> None:
         """Close the least recently used channel if it has been idle for CHANNEL_IDLE_S."""

@@ -91,13 +91,16 @@ class Runner(ClientBase):
         self._template = Link(nodes)  # each channel gets a link to the same nodes
         self._pool = Pool(self._template, self._request_ids)
         self._shard_pools: dict[Nodes, Pool] = {}  # of all shards but the client's home
-        self._caller = _thread_local(threading.local)(self._client_state)
+        # The state of the calling thread, such as its pending writes. Each thread sees its own.
+        thread_state_class = _thread_local(threading.local)
+        self._caller = thread_state_class(self._client_state)
 
     def _close_pool(self, limit_s: float) -> None:
-        """Finish the pending acknowledgements, and close the channels of all shards within
-        `limit_s`. Later calls get new pools."""
+        """Wait for the pending acknowledgements, within the client's time limit. Then close the
+        channels of all shards in parallel, within `limit_s`. Later calls get new pools."""
         for acks in list(self._pipelines):
             acks.finish()
+        # `_template` is an unconnected link to the home, which a pool copies for each channel.
         home_pool, self._pool = self._pool, Pool(self._template, self._request_ids)
         shard_pools = self._shard_pools
         deadline = clock() + limit_s
@@ -142,12 +145,12 @@ class Runner(ClientBase):
 
     def _perform_within(self, operation: Any, limit_s: float) -> Any:
         """Run an operation, and allow each command `limit_s` or the client's time limit, whichever
-        is shorter. This is for the library's own commands, such as renewals, so they do not wait
-        for a turn."""
-        # A command's time limit is its `wait_s` plus the client's, so a negative one shortens it.
+        is shorter. The library uses this for its own commands, such as renewals."""
+        # A command gets the client's time limit plus its `wait_s`. So make `wait_s` negative to
+        # shorten the limit.
         wait_s = min(0.0, limit_s - self._timeout_s)
         try:
-            self._caller.is_urgent = True
+            self._caller.is_urgent = True  # the commands do not wait for a turn
             return self._perform(
                 operation, lambda command: self._send(command._replace(wait_s=wait_s))
             )
@@ -177,29 +180,29 @@ class Runner(ClientBase):
             return
 
     def _send(self, request: Command, stop: Stop | None = None) -> Any:
-        """Run a command at its shard, in the session of a channel, and return its result."""
+        """Run a command at its shard, and return its result. `stop` can end a wait for messages."""
         caller = self._caller
-        client_state = self._client_state
+        client_state = self._client_state  # its `resumed` lists the request to resume, if any
         pool = self._pool
-        command, _, wait_s, marked, nodes, resumes = request
+        command, _, wait_s, identity, nodes, retry_if = request  # `command` is the encoded bytes
         if nodes is not None:  # the request names its shard
             pool = self._pool_of(nodes)
         else:
-            if caller.unsettled:  # the thread's streams and acknowledgements go first
+            if caller.unsettled:  # the thread has earlier writes in flight: wait for them
                 self._settle(command)
             if self._routes.is_needed:  # the store is sharded
-                owner = self._routes.direct(command, OPERATION_AT)
+                owner = self._routes.direct(command, OPERATION_AT)  # an offset into `command`
                 if owner is None or client_state.resumed:
                     return self._route(request, stop)
-                if owner is not self._nodes:
+                if owner is not self._nodes:  # another shard than the home
                     pool = self._shard_pools.get(owner) or self._pool_of(owner)
-        if marked is None:  # the bytes by which a resume token recognizes the command
-            marked = command
-        resumption = None
+        if identity is None:  # the bytes by which a resume token recognizes the command
+            identity = command
+        to_resume = None
         if client_state.resumed:
-            resumption = client_state.take_resumed(marked, self._request_ids)
+            to_resume = client_state.take_resumed(identity, self._request_ids)
         deadline = clock() + wait_s + self._timeout_s
-        if wait_s > 0 or resumption or caller.is_urgent or command[OPERATION_AT] in SETTLING:
+        if wait_s > 0 or to_resume or caller.is_urgent or command[OPERATION_AT] in SETTLING:
             channel = pool.take(writes=True)  # these calls do not wait for a turn
         else:
             try:
@@ -207,22 +210,22 @@ class Runner(ClientBase):
             except BaseException:
                 caller.newest = None  # nothing was sent, so there is nothing to resume
                 raise
-        if resumption is None:
-            resumed = None
+        if to_resume is None:
+            earlier = None
             sent_at = time.time()
         else:
-            resumed, channel.session = resumption
-            sent_at = resumed.sent
+            earlier, channel.session = to_resume
+            sent_at = earlier.sent
         session = channel.session
-        # `newest` has the fields of the thread's resume token.
-        caller.newest = session.session, session.next_sequence, marked, sent_at
+        # Record the resume token of the thread's newest request. It begins with the session's id.
+        caller.newest = session.session, session.next_sequence, identity, sent_at
         try:
             reply = None
             try:
                 if wait_s > 0:  # the command may wait at the node
                     session.submit(command)
                     self._wait(channel, session, deadline, stop)
-                elif resumed is None and session.acknowledged:
+                elif earlier is None and session.acknowledged:
                     # The fast path. It is not for a session's first command, which may have to
                     # be sent together with a CLOSE of the previous session.
                     reply = self._send_single(channel, command, deadline)
@@ -230,27 +233,27 @@ class Runner(ClientBase):
                     session.submit(command)
                     self._run(channel, session, deadline)
             except NoAnswerError as error:
-                self._continue(channel, error, resumes, wait_s, stop)  # retries, or raises
+                self._continue(channel, error, retry_if, wait_s, stop)  # retries, or raises
             result = result_of(request, reply or session.take_answers()[0])
         except RefusedError as error:
             if session.unanswered:
                 pool.discard(channel)
             else:  # the refusal was the reply, so the session is fine
                 pool.give_back(channel)
-            if fallback_of(session) is not None:  # no room for a new session: use the old one
-                return self._send(request, stop)
+            if fallback_of(session) is not None:  # the cluster had no room for this session
+                return self._send(request, stop)  # `discard` has restored the previous session
             if nodes is None and self._routes.should_follow(error):
-                # The name has moved. The time that has passed is deducted from the retry's limit.
+                # The name has moved. Shorten the retry's limit, so that it keeps the same deadline.
                 remaining = shortened(request, began=deadline - self._timeout_s)
-                return self._route(remaining, stop, error, was_resumed=resumed is not None)
+                return self._route(remaining, stop, error, was_resumed=earlier is not None)
             raise
         except MalformedError as error:
             # The reply does not fit the command. Abandon the session, because its next request
             # would let the cluster delete that reply.
             pool.discard(channel)
-            if resumed is None:
+            if earlier is None:
                 raise
-            raise client_state.keep_resumed(resumed, error) from error
+            raise client_state.keep_resumed(earlier, error) from error  # a clearer error
         except BaseException:
             pool.discard(channel)
             raise
@@ -293,7 +296,7 @@ class Runner(ClientBase):
 
         A command for several shards is split, and its parts run in parallel. `stop` can end a
         command that waits for messages. `refusal` is the MOVED that an earlier attempt got.
-        `was_resumed` says that this attempt was sent in the session of a resumed request, and the
+        `was_resumed` says that the earlier attempt used the session of a resumed request. The
         command is then not split.
         """
 
@@ -310,16 +313,18 @@ class Runner(ClientBase):
         return self._perform(steps, functools.partial(self._send, stop=stop))
 
     def _settle(self, data: bytes = b"", start: int = OPERATION_AT) -> None:
-        """Wait for this thread's unfinished streams and acknowledgements, which must be executed
-        before its next request.
+        """Wait for this thread's earlier writes that are still in flight, so that they are executed
+        before its next request. These are messages of `enqueue_stream`, and acknowledgements.
 
-        `data[start:]` is that request's command, if it is given. On a sharded store, the command
-        cannot see the effect of acknowledgements on another shard, so it does not wait for those.
+        `data[start:]` is the next request's command. If it concerns only other shards than some
+        acknowledgements, it cannot see their effect, and does not wait for them. Without `data`,
+        this waits for everything.
         """
-        for settle in list(self._caller.unsettled):
-            if self._routes.is_needed and self._is_apart(settle, data[start:]):
-                continue  # these acknowledgements go to another shard
-            settle()
+        for wait_for_writes in list(self._caller.unsettled):  # a list of functions
+            is_sharded = self._routes.is_needed
+            if is_sharded and self._is_apart(wait_for_writes, data[start:]):
+                continue  # these acknowledgements go to another shard than the command
+            wait_for_writes()
 
     def _ask(self, question: Question) -> Any:
         """Run a Question, and return the reply as decoded by its function `read`.
@@ -327,40 +332,44 @@ class Runner(ClientBase):
         The question is a pause, a watch, a read from the node at its `address`, or else a read from
         the leader of a shard.
         """
-        kind, body, reply_kind, read, address, of_leader, wait_s, shard, about, _ = question
+        kind, body, reply_kind, read, address, of_leader, wait_s, given_shard, about, _ = question
         if kind == PAUSE:
             return time.sleep(wait_s)
-        if kind == _WATCH:
+        if kind == _WATCH:  # with `while_value`, it waits only while the key has that value
             event = self._next_change(body, question.while_value, clock() + wait_s)
             if event is None:
                 return None
             return read(self._caller, event)
         deadline = clock() + wait_s + self._timeout_s
         if address is not None:
-            reply = self._ask_by_name(address, question, deadline)
+            reply = self._ask_at_address(address, question, deadline)
             return read(self._caller, reply)
 
         request_id = next(self._request_ids) & _ID_MASK
+        # `of_leader` makes a STATUS request accept only the leader's reply.
         exchange: Any = Read(kind, body, reply_kind, request_id, of_leader)
-        if shard is not None:
+        shard = given_shard
+        if given_shard is not None:
             exchange.about = about  # decides the shard of a read that names no queue or key
         elif self._routes.is_needed and kind == _READ:  # the store is sharded
-            if self._caller.unsettled:  # the thread's streams and acknowledgements go first
+            if self._caller.unsettled:  # the thread has earlier writes in flight: wait for them
                 self._settle(body, READ_AT)
-            shard = self._routes.direct(body, READ_AT)
+            shard = self._routes.direct(body, READ_AT)  # READ_AT is the offset of its command
             if shard is None:
                 return self._perform(self._router(wait_s).question(question))
         self._exchange(exchange, deadline, shard)
         try:
             return read(self._caller, exchange.answer)
         except RefusedError as error:
-            if question.nodes is None and self._routes.should_follow(error):  # the name has moved
-                # The argument is negative, and deducts the time that has passed from the limit.
-                router = self._router(deadline - self._timeout_s - clock())
+            # If the name has moved, follow it, unless the caller has chosen the shard.
+            if given_shard is None and self._routes.should_follow(error):
+                # Added to the router's time limit, so that the retry ends by the same deadline.
+                limit_change_s = deadline - self._timeout_s - clock()
+                router = self._router(limit_change_s)
                 return self._perform(router.question(question, error))
             raise
 
-    def _ask_by_name(self, name: str, question: Question, deadline: float) -> bytes:
+    def _ask_at_address(self, name: str, question: Question, deadline: float) -> bytes:
         """Ask the node that calls itself by the address `name`, and return the body of its reply.
 
         Behind a mapped port, that address is unreachable. The second attempt then uses another
@@ -384,8 +393,9 @@ class Runner(ClientBase):
         """Send the WATCH request `watch`, and return the body of the event with the key's next
         change. Returns None if no event came before the deadline.
 
-        With `while_value`, the first event has the key's current value. The watch then waits only
-        if that value equals `while_value`, and returns the first event if nothing changes.
+        With `while_value`, the node first sends an event with the key's current value. If that
+        value differs from `while_value`, this event is returned at once. Otherwise the watch
+        continues, and this event is returned only if nothing changes before the deadline.
         """
         key = decode_watch(watch).name
         pool = self._pool_of(self._routes.owner_of(slot_of(key)))
@@ -393,11 +403,12 @@ class Runner(ClientBase):
         link = channel.link
         exchange = NextChange(watch, next(self._request_ids) & _ID_MASK, while_value)
         try:
-            while exchange.unanswered:
+            while exchange.unanswered:  # the watch has not ended
                 link.turn(exchange, deadline)
-                # A turn after the deadline would close the connection. Keep it if the node has
-                # responded since the last send.
-                if link.is_answered and clock() >= deadline:
+                # Calling `link.turn` after the deadline would close the connection. If the node is
+                # responsive, leave the loop first, so that the connection can be used again.
+                is_node_responsive = link.is_answered
+                if is_node_responsive and clock() >= deadline:
                     break
             if link.connection is not None:
                 unwatch = exchange.unwatch(next(self._request_ids) & _ID_MASK)
@@ -405,17 +416,21 @@ class Runner(ClientBase):
         except BaseException as error:
             link.close()  # which also ends the watch
             is_late = isinstance(error, NoAnswerError) and clock() >= deadline
+            # A network error, as in sending UNWATCH, does no harm: the watch has ended anyway. A
+            # *foreign* error is the program's own, as from a signal handler.
             is_network_error = isinstance(error, OSError) and not is_foreign(error)
             if not is_late and not is_network_error:
                 raise
-        pool.give_back(channel)
+        pool.give_back(channel)  # a closed link reconnects at its next use
         return exchange.answer
 
     def _exchange(self, exchange: Any, deadline: float, nodes: Nodes | None = None) -> None:
         """Run an exchange on a pooled connection, without using that channel's session. It goes to
         the shard `nodes`, or by default to the client's home."""
+        # Wait for the thread's earlier writes that are still in flight. A caller that passes
+        # `nodes` does that itself, if its request needs it.
         if self._caller.unsettled and nodes is None:
-            self._settle()  # the thread's streams and acknowledgements go first
+            self._settle()
         if nodes is None:
             pool = self._pool
         else:
@@ -429,14 +444,16 @@ class Runner(ClientBase):
         pool.give_back(channel)
 
     def _send_single(self, channel: Channel, command: bytes, deadline: float) -> Reply | None:
-        """Send a command on the fast path, and return its reply.
+        """Send a command, and return its reply.
 
-        If the fast path fails, the command is retried in the usual way. The result is then None,
-        and the reply is among the session's answers.
+        This first tries `link.ask`, a shortcut that works if the link is connected and nothing
+        unusual happens. Otherwise the general loop `_run` takes over. The result is then None, and
+        the reply is among the session's answers.
         """
         link = channel.link
         nodes = self._nodes
-        nodes.awaited = link.awaited  # lets other threads ask what this call is waiting for
+        # `Client.awaited`, in any thread, calls this function to describe what the call waits for.
+        nodes.awaited = link.awaited
         try:
             # `channel.used` is when this call took the channel, and serves as the send time.
             reply = link.ask(
@@ -454,10 +471,11 @@ class Runner(ClientBase):
         link = channel.link
         nodes = self._nodes
         timeouts = link.timeouts
-        nodes.awaited = link.awaited  # lets other threads ask what this call is waiting for
+        # `Client.awaited`, in any thread, calls this function to describe what the call waits for.
+        nodes.awaited = link.awaited
         try:
             while True:
-                link.turn(exchange, deadline + timeouts.extra_s)
+                link.turn(exchange, deadline + timeouts.extra_s)  # sends and receives once
                 if not exchange.unanswered:
                     return
         finally:
@@ -466,22 +484,29 @@ class Runner(ClientBase):
     def _wait(
         self, channel: Channel, session: ClientSession, deadline: float, stop: Stop | None
     ) -> None:
-        """Run a command that may wait at the node, until it is answered or `stop` ends it. `stop`
-        ends the wait by closing the session, so the channel then gets a new one."""
+        """Send and receive until a command that may wait for messages is answered.
+
+        With `stop`, another thread or a signal handler can end the wait early. That closes the
+        session, so the channel then gets a new one.
+        """
         link = channel.link
         nodes = self._nodes
         timeouts = link.timeouts
-        nodes.awaited = link.awaited_message  # lets other threads ask what this call is waiting for
+        # `Client.awaited`, in any thread, calls this function to describe what the call waits for.
+        nodes.awaited = link.awaited_message
         was_session_closed = False
         try:
             while session.unanswered:
+                # Send and receive once. `stop.turn` returns True if it has closed the session.
                 if stop is None:
                     link.turn(session, deadline + timeouts.extra_s)
                 elif stop.turn(link, session, deadline + timeouts.extra_s):
                     was_session_closed = True
-                # A session cannot expire while its request waits at a live node. So the time limit
-                # for retries counts from the node's last sign of life.
-                session.heard(link.liveness.received_until)
+                # A request may be sent again only for a limited time, because its session could
+                # expire. That cannot happen while the request waits at a live node. So restart that
+                # time at the last probe that the node answered.
+                last_answered_probe_at = link.liveness.received_until
+                session.heard(last_answered_probe_at)
         finally:
             nodes.awaited = None
         channel.session_used = session_clock()

@@ -88,7 +88,7 @@ class Dial:
 
     def send_opening(self) -> None:
         """Send the first bytes once the socket is connected. They always fit into its buffer."""
-        send_promptly(self.socket)
+        send_promptly(self.socket)  # only sets socket options, such as TCP_NODELAY
         self.is_connecting = False
         self.sent_at = clock()
         self.socket.sendall(self.opening)

@@ -59,11 +59,12 @@ class Stream:
     ):
         self._client = client
         self._slot = slot_of(queue)
-        # The functions that this thread's other calls run before they send anything.
-        self._unsettled = client._caller.unsettled
-        self._timeout_s = client.timeout_s  # between two answers
+        # A list of functions. Before this thread sends any other request, it calls each of them, to
+        # wait for its earlier writes.
+        self._before_next_request = client._caller.unsettled
+        self._timeout_s = client.timeout_s  # the longest wait for the next answer
         self._encode = encode
-        self._refusals = refusals
+        self._yields_refusals = refusals
         self._after_turn = after_turn
         self._lock = threading.Lock()
 
@@ -77,8 +78,8 @@ class Stream:
         self._connect(owner)
         session = self._pool.slot_sessions.take(self._slot, client._request_ids, SESSION_IDLE_S)
         self._session = session
-        self._used = 0.0  # when the session was last used, by `session_clock`
-        self._unsettled.append(self._settle)  # the thread's other calls run this first
+        self._used_at = 0.0  # when the session was last used, by `session_clock`; set by each turn
+        self._before_next_request.append(self._settle)
         try:
             for message in messages:
                 if message is None:
@@ -86,20 +87,20 @@ class Stream:
                     continue
                 with lock:
                     session.submit(encode(message_data(message)))
-                    if not session.full:  # collect a whole frame before sending
+                    if not session.full:  # less than a whole frame is unsent: collect more
                         continue
                     self._turn(clock() + self._timeout_s, block=False)
-                    while session.full:
+                    while session.full:  # that frame is still unsent: answers will make room
                         self._await_answer()
                     answers = session.take_answers()
                 for reply in answers:
-                    yield from reply_ids(reply, self._refusals)
+                    yield from reply_ids(reply, self._yields_refusals)
             yield from self._drain()
             if self._channel.link.process == this_process():  # not in a forked child
-                self._pool.slot_sessions.give_back(self._slot, session, self._used)
+                self._pool.slot_sessions.give_back(self._slot, session, self._used_at)
         finally:
             # The requests in flight continue, and the next user of the link ignores their answers.
-            self._unsettled.remove(self._settle)
+            self._before_next_request.remove(self._settle)
             self._pool.give_back(self._channel)
 
     def _connect(self, nodes: Nodes) -> None:
@@ -110,22 +111,25 @@ class Stream:
     def take_ids(self) -> Iterator[int | RefusedError]:
         """Yield the ids that had arrived when `ids` ended with an error."""
         for reply in self._session.take_answers():
-            yield from reply_ids(reply, self._refusals)
+            yield from reply_ids(reply, self._yields_refusals)
 
     def in_flight(self) -> InFlight | None:
         """Return the messages whose outcome is unknown after an error, or None if there are none.
         `resume_stream` can ask for their outcome."""
         session = self._session
-        if session.known:  # nothing that is unanswered can have been executed
+        were_not_executed = session.known  # holds for all unanswered messages
+        if were_not_executed:
             return None
-        return InFlight(
-            session.session,
-            session.lowest_unanswered,
-            session.next_sequence - session.lowest_unanswered,
-        )
+        session_id = session.session
+        first_sequence = session.lowest_unanswered
+        return InFlight(session_id, first_sequence, session.next_sequence - first_sequence)
 
     def _settle(self) -> None:
-        """Wait until all messages so far are answered, unless the stream is waiting already."""
+        """Wait until all messages so far are answered.
+
+        If the lock is held, this returns at once. The stream itself is then sending or waiting, as
+        when this call comes from `after_turn` or a signal handler.
+        """
         if self._lock.acquire(blocking=False):
             try:
                 deadline = clock() + self._timeout_s
@@ -146,7 +150,7 @@ class Stream:
             if not answers:
                 return
             for reply in answers:
-                yield from reply_ids(reply, self._refusals)
+                yield from reply_ids(reply, self._yields_refusals)
 
     def _await_answer(self) -> None:
         """Wait until one more request is answered, or none is left."""
@@ -169,7 +173,7 @@ class Stream:
         client = self._client
         link = self._channel.link
         session = self._session
-        self._used = session_clock()
+        self._used_at = session_clock()  # decides whether a later stream may reuse the session
         client._nodes.awaited = link.awaited  # lets other threads ask what the stream waits for
         try:
             # `extra_s` extends the deadline on a slow network.
@@ -177,10 +181,10 @@ class Stream:
         except RaftnetError as error:
             if not client._routes.should_follow(error):  # any error but MOVED
                 raise
-            session.connection_lost()
-            # The argument is negative, and deducts the time that has passed from the router's
-            # limit.
-            router = client._router(deadline - clock() - self._timeout_s)
+            session.connection_lost()  # marks the unanswered messages to be sent again
+            # Added to the router's time limit, so that the retry ends by the same deadline.
+            limit_change_s = deadline - clock() - self._timeout_s
+            router = client._router(limit_change_s)
             nodes = client._perform(router.follow_session(self._slot, link.nodes, session))
             self._pool.give_back(self._channel)
             self._connect(nodes)
@@ -194,10 +198,10 @@ def resume_stream(
     """Ask for the outcome of messages that another process had in flight, and return the id or
     refusal of each.
 
-    `session` and `sequence` are from that process's InFlight, and `commands` enqueue the messages
-    from that sequence number on. Messages that were not enqueued yet are enqueued now, even if that
-    process is still running. `late` means that the session may have expired. Nothing is then
-    enqueued unless it still exists.
+    `session` is the id of that process's session, and `sequence` is the number of its first
+    unanswered message. `commands` enqueue the messages from that number on. Messages that were not
+    enqueued yet are enqueued now, even if that process is still running. `late` means that the
+    session may have expired. Messages are then enqueued only if the cluster still has the session.
 
     The result is the reply to the original request that began with the first message, so it may
     have more items than `commands`. Raises RefusedError with a code of OUTCOME_LOST if the cluster
@@ -214,9 +218,12 @@ def resume_stream(
         try:
             client._exchange(request, deadline, nodes)
         except NoAnswerError as error:
-            if request.refused in OUTCOME_LOST:
-                raise RefusedError(request.refused, str(error)) from error
-            if slot is None or not client._routes.should_follow(error):
+            # A refusal arrives as NoAnswerError too, because the other process's attempt may have
+            # been executed.
+            refusal_code = request.refused
+            if refusal_code in OUTCOME_LOST:
+                raise RefusedError(refusal_code, str(error)) from error
+            if slot is None or not client._routes.should_follow(error):  # any error but MOVED
                 raise
             nodes = client._perform(router.follow_session(slot, nodes, request))
     return list(reply_ids(decode_reply(request.answer), refusals=True))

@@ -19,8 +19,9 @@ class NoThreadError(RuntimeError):
 def start_thread(thread: threading.Thread) -> None:
     """Start a thread, or raise NoThreadError. After any other exception it may still start.
 
-    Thread.start waits for an Event. An exception from a signal handler can leave that Event locked,
-    or be replaced by a RuntimeError. So a helper thread, which runs no handlers, makes the call.
+    Thread.start waits for an Event. If a signal handler raises an exception during that wait, the
+    Event can stay locked, or the caller can get a RuntimeError in place of that exception. So a
+    helper thread, which runs no handlers, calls Thread.start.
     """
     if sys.is_finalizing():  # Python 3.11 would start a thread that never runs
         raise NoThreadError("the interpreter is exiting")
@@ -39,7 +40,7 @@ def start_thread(thread: threading.Thread) -> None:
     try:
         _thread.start_new_thread(start, ())
     except RuntimeError as error:
-        if is_foreign(error):
+        if is_foreign(error):  # the program itself has raised it, as from a signal handler
             raise
         raise NoThreadError(error) from error
     done.acquire()
