@@ -64,13 +64,14 @@ def read_grant(address: str, frame: Frame) -> auth.Grant:
     """Decode a node's answer to AUTH, and return the rights that it grants to the connection.
 
     Raises TokenTooNewError if the node cannot accept the token now, although the leader might.
-    Raises RefusedError if the refusal is final, and MalformedError or FrameError for an invalid
-    answer.
+    Either the node does not know the token yet, or by its clock the token has expired (the subclass
+    ExpiredHereError). Raises RefusedError if the refusal is final, and MalformedError or FrameError
+    for an invalid answer.
     """
     kind, _, body = frame
     if kind == Kind.ERROR:
         code, leader, text = requests.decode_error(body)
-        if code == ErrorCode.NOT_LEADER:
+        if code == ErrorCode.NOT_LEADER:  # the node leaves the decision to the leader
             if auth.EXPIRED_HERE in text:
                 raise ExpiredHereError(leader, text)
             raise TokenTooNewError(leader)
@@ -135,7 +136,7 @@ def mismatch(address: str, error: PinError) -> RefusedError:
             f"set {URL_VARIABLE} to the URL from `raftnet token create`, or pass the secret "
             "file (--secret FILE, or secret= in Python)"
         )
-    elif error.is_plain:
+    elif error.is_plain:  # the node has answered without TLS, so it has no secret
         advice = (
             f"connect without a URL or secret file (check {URL_VARIABLE} and "
             f"{SECRET_VARIABLE}), or start the node with --secret"

@@ -89,7 +89,7 @@ class FailureState:
             problem += f": {refusal.text}"
         self.problem = problem
         self.disk_full = refusal.code == ErrorCode.DISK_FULL
-        # Note a node that is not the leader and names none.
+        # `leaderless` gets the address if this node is not the leader, and knows of none.
         if refusal.code in RETRY_ELSEWHERE and not refusal.leader:
             self.leaderless = address
         else:
@@ -121,8 +121,11 @@ class FailureState:
         if self.disk_full and was_not_executed:
             return RefusedError(ErrorCode.DISK_FULL, f"the request was not executed{details}")
 
-        if self.mismatch:  # a node with another secret may be the leader
-            problem = self.mismatch
+        # `problem` is the short cause, which the error carries as an attribute. A node with another
+        # secret comes first, because it may be the leader that the client cannot find.
+        wrong_secret_text = self.mismatch
+        if wrong_secret_text:
+            problem = wrong_secret_text
         elif self.leaderless:
             problem = "no leader"
         else:
@@ -146,11 +149,12 @@ class FailureState:
         """Return the recorded failures as a suffix for an error's text, or "" if there are none."""
         details = ""
         # Mention a node without a leader, unless the last error is about that node anyway.
-        if self.leaderless and not self.problem.startswith(f"{self.leaderless}: "):
-            details += f"; {self.leaderless} has no leader"
+        leaderless_address = self.leaderless
+        if leaderless_address and not self.problem.startswith(f"{leaderless_address}: "):
+            details += f"; {leaderless_address} has no leader"
         if self.problem:
             details += f"; last error: {self.problem}"
-        if self.mismatch:
+        if self.mismatch:  # a node has another secret than the client
             details += f"; {self.mismatch}"
         if self.expiry and self.expiry not in details:  # a follower found the token expired
             details += f"; {self.expiry}"
@@ -189,14 +193,14 @@ class LeaderSearch:
 
     def __init__(self, nodes: Nodes) -> None:
         self.nodes = nodes
-        self.shards = ShardSearch(nodes)
-        self.redirect = nodes.endpoint.redirect  # whether the link may follow redirects
+        self.shards = ShardSearch(nodes)  # the part of the search that deals with a sharded store
+        self.redirect = nodes.endpoint.redirect  # a flag: whether the link follows redirects
         self.trouble = FailureState()
         self.is_healthy = True  # nothing went wrong since the last answer
-        self.target: str | None = None  # the address from the last redirect
+        self.target: str | None = None  # the address to dial next, as after a redirect
         self._dials: deque[float] = deque(maxlen=DIALS_MAX)  # times of the latest dials
-        self._switches = 0  # failures and redirects since the last pause
-        self._has_reported_unreachable = False  # to `nodes.nobody`, since the last answer
+        self._nodes_tried_since_pause = 0  # failures and redirects since the last pause
+        self._has_reported_unreachable = False  # whether the program was told of this outage
         self._connected_at = 0.0  # when the connection was made
         # By address: the type of the last dial's error. A successful dial clears it.
         self._failed_dials: dict[str, type[Exception]] = {}
@@ -210,7 +214,7 @@ class LeaderSearch:
     def reset_backoff(self) -> None:
         """Make the next attempt count as the first. The last problem is kept for error texts."""
         self.trouble.since = None
-        self._switches = 0
+        self._nodes_tried_since_pause = 0
         self._failed_dials.clear()
 
     def outage_s(self, now: float) -> float:
@@ -271,9 +275,12 @@ class LeaderSearch:
         """Return whether the failed dials show that the client has the wrong secret for these
         nodes.
 
-        All nodes must have been tried, and at least one must have shown another secret (PinError).
-        If a majority has, that decides. Otherwise the client keeps trying if it has ever been let
-        in, or if a node may only have needed more than `dial_s`, the dial's time limit.
+        Every node must have been tried, and at least one must have another secret (PinError). The
+        result is False if some node has the right secret, but does not know the token yet.
+        Otherwise it is True if most nodes have another secret.
+
+        If only a minority has another secret, the client gives up only if no node has ever let it
+        in, and no node may just have been slow. `dial_s` is the time limit that the dial had.
         """
         failures = self._failed_dials
         mismatched = {address for address, kind in failures.items() if issubclass(kind, PinError)}
@@ -285,9 +292,13 @@ class LeaderSearch:
         is_majority = 2 * len(mismatched & addresses) > len(addresses)
         if is_majority:
             return True
-        # The other nodes may have the right secret, and only be slow, or down for now.
+        # The other nodes may have the right secret, and only be slow, or down for now. A time limit
+        # `is_long` if it suffices even on a slow network that loses packets.
         may_be_slow = TimeoutError in failures.values() and not self.nodes.timeouts.is_long(dial_s)
-        return not may_be_slow and not self.nodes.was_reached
+        if may_be_slow:
+            return False
+        was_ever_let_in = self.nodes.was_reached
+        return not was_ever_let_in
 
     def not_reached(
         self, address: str, error: Exception, dial_s: float, now: float, deadline: float
@@ -299,14 +310,17 @@ class LeaderSearch:
         """
         if isinstance(error, TokenTooNewError):
             # The node is up, but cannot accept the token yet. If it named the leader, dial that.
-            if self.redirect:
+            follows_redirects = self.redirect
+            if follows_redirects:
                 leader_address = self.nodes.way_to(error.leader)
                 if leader_address and not self.nodes.is_avoided(leader_address, now):
                     self.target = leader_address
+            # With `dialled=False`, redirects to this node are still followed.
             return self.failed(address, error, now, deadline, dialled=False)
 
         are_all_unreachable = self.nodes.not_reached(address, describe_os_error(error))
-        # A timeout shows that a node is unreachable only if the dial had plenty of time.
+        # A timeout shows that a node is unreachable only if the dial had a long time limit, and was
+        # not cut short by the call's deadline.
         had_enough_time = now < deadline and self.nodes.timeouts.is_long(dial_s)
         is_conclusive = had_enough_time or not isinstance(error, TimeoutError)
         if are_all_unreachable and is_conclusive:
@@ -325,12 +339,11 @@ class LeaderSearch:
             )
 
     def stranger(self, met: Greeted) -> FrameError | None:
-        """Check that the node on the new connection `met` belongs to the client's cluster.
+        """Return an error if the node on the new connection `met` is not in the client's cluster.
 
-        Returns None if it does, or if it has no cluster yet. For a node of another cluster, this
-        usually returns an error, and the link tries another node. But if the user gave that
-        address, and it is not another shard of the same store, the list of servers is wrong:
-        RefusedError is raised.
+        The link then tries another node. Returns None if the node is in the cluster, or has no
+        cluster yet. Raises RefusedError if the list of servers is wrong: the user gave this
+        address, and its node is in an unrelated cluster.
         """
         nodes = self.nodes
         cluster_id = met.cluster_id
@@ -339,24 +352,28 @@ class LeaderSearch:
         expected_id = nodes.pin(cluster_id)  # the first cluster that the client has met
         if cluster_id == expected_id:
             return None
-        if excuse := self.shards.excuse(met):  # it is in another shard, or is still starting
-            return _OtherShardError(excuse)
+        # The node may be in another shard of the same store, or still be starting. It is then of no
+        # use to this link, but the list of servers is not wrong.
+        if explanation := self.shards.excuse(met):
+            return _OtherShardError(explanation)
         problem = (
             f"{met.address} belongs to cluster {cluster_id.hex()}, but this client was "
             f"connected to cluster {expected_id.hex()}"
         )
-        nodes.is_suspect = True  # this shard may have been removed or restored
+        # The link's own shard may have been removed, or restored from a backup. The flag makes
+        # later calls look up their shard again.
+        nodes.is_suspect = True
         if met.address not in nodes.servers:  # a former member's address
             return FrameError(problem)
         raise RefusedError(ErrorCode.WRONG_CLUSTER, f"{problem}: check the list of servers")
 
     def arrived(self, met: Greeted, now: float) -> None:
-        """Record that the connection `met` was opened: its round trip, from which the time limits
-        are computed, and the address by which the node calls itself."""
+        """Record that the link has connected to a node. `met` is the new connection."""
         nodes = self.nodes
+        # The round trip sets the time limits for this node, and the extra time for every call.
         nodes.timeouts.sampled(met.address, met.round_trip_s, now)
         nodes.timeouts.greeted(met.round_trip_s)
-        nodes.reached(met.address, met.name)
+        nodes.reached(met.address, met.name)  # `name` is the address by which it calls itself
         self._connected_at = now
         self._failed_dials.clear()
 
@@ -384,16 +401,19 @@ class LeaderSearch:
         text = describe_os_error(error)
         if address not in text:
             text = f"{address}: {text}"
-        # After the deadline, the cause is the call's own time limit, and not the node.
+        # Keep the earlier problem if this error does not explain the outage. After the deadline,
+        # the cause is the call's own time limit. And a node of another shard was just the wrong
+        # one.
         in_time = now < deadline
         explains_outage = in_time and not isinstance(error, _OtherShardError)
         if explains_outage or not self.trouble.problem:
             self.trouble.problem = text
         # A node that has failed is no longer reported as running without a leader.
-        if in_time and address == self.trouble.leaderless:
+        leaderless_address = self.trouble.leaderless
+        if in_time and address == leaderless_address:
             self.trouble.leaderless = ""
         nodes = self.nodes
-        nodes.left(address, now)  # so the other nodes are dialled first
+        nodes.left(address, now)  # marks the node, so that the others are dialled first
         # Other nodes may still name it as the leader. `avoid` ignores such redirects for a while.
         if isinstance(error, TimeoutError):
             if in_time:
@@ -401,33 +421,35 @@ class LeaderSearch:
             nodes.avoid(address, now + AVOID_S)
         elif dialled:
             nodes.avoid(address, now + self.trouble.usual_pause_s(now))
-        return self._count_switch(now)
+        return self._pause_before_next_node(now)
 
     def not_leader(self, address: str, leader: str, now: float) -> Step:
         """Decide what to do after the node at `address` said that it is not the leader.
 
         `leader` is the leader that the node named, or "". The link goes to that leader, tries
-        another node, or stays and asks this node again after a pause.
+        another node, or stays and asks this node again after a pause. `nodes.left` marks a node
+        that the link leaves, so that the others are dialled first.
         """
         nodes = self.nodes
         self.is_healthy = False
-        if leader and self.redirect:
+        follows_redirects = self.redirect
+        if leader and follows_redirects:
             leader_address = nodes.way_to(leader)  # differs from `leader` behind a mapped port
             if leader_address != address:
                 if not nodes.is_avoided(leader_address, now):
                     nodes.left(address, now)
-                    if nodes.redirected is not None:
+                    if nodes.redirected is not None:  # the program's callback, as for a log
                         nodes.redirected(
                             f"{address} is not the leader; redirecting to {leader_address}"
                         )
                     self.target = leader_address
-                    # A redirect counts as a switch, because two nodes may name each other.
-                    return Step(leaves=True, pause_s=self._count_switch(now))
+                    # Two nodes may name each other, so many redirects lead to a pause too.
+                    return Step(leaves=True, pause_s=self._pause_before_next_node(now))
                 # The leader's address has just failed. But behind a mapped port, the leader may be
                 # one of the given servers that has never been reached, so try those.
                 if nodes.has_unidentified_server(now):
                     nodes.left(address, now)
-                    return Step(leaves=True, pause_s=self._count_switch(now))
+                    return Step(leaves=True, pause_s=self._pause_before_next_node(now))
 
         # No leader can be dialled. Wait here, but not for long: this node may itself be cut off.
         pause_s = self.pause_s(now)
@@ -437,21 +459,21 @@ class LeaderSearch:
             return Step(leaves=True, pause_s=pause_s)
         return Step(leaves=False, pause_s=pause_s)
 
-    def _count_switch(self, now: float) -> float:
+    def _pause_before_next_node(self, now: float) -> float:
         """Count a switch to another node, and return the seconds to pause before it. That is 0.0
         until the link has made more switches than there are known nodes."""
         self.is_healthy = False
         if self.trouble.since is None:
             self.trouble.since = now
-        self._switches += 1
+        self._nodes_tried_since_pause += 1
         node_count = len(self.nodes.servers) + len(self.nodes.learned)
-        if self._switches > node_count:
+        if self._nodes_tried_since_pause > node_count:
             return self.pause_s(now)
         return 0.0
 
     def pause_s(self, now: float) -> float:
-        """Return the seconds to pause before the next attempt. After that pause, the link may again
-        try every node without pausing."""
-        self._switches = 0
-        self.is_healthy = False
+        """Record that the link is backing off, and return the seconds to pause. After that pause,
+        the link may again try every node without pausing."""
+        self._nodes_tried_since_pause = 0
+        self.is_healthy = False  # the link has a problem, until a request is answered again
         return self.trouble.pause_s(now)

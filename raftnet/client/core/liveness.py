@@ -35,15 +35,18 @@ class Liveness:
         self.refresh_at = now + REFRESH_S_FIRST
         self.is_probing = False  # a probe is in flight
         self.backoff = 1.0  # factor on the quiet period
-        # The node has received every request that was sent before this time of `session_clock`.
+        # When the last answered probe was sent, so the node has received all earlier requests. This
+        # time is by `session_clock`, like the send times of requests.
         self.received_until = 0.0
         self.heard_at = now  # silence is counted from this time
         self._nodes = nodes
         self._half_closes = half_closes
         self._address = ""
-        self._reply_awaited_since: float | None = None  # when the wait for the probe's reply began
-        self._probed_at: float | None = None  # None: the reply is no round-trip sample
-        self._probe_covers = 0.0  # becomes `received_until` when the probe is answered
+        # When the quiet period was found to be over, and the time limit for the probe began.
+        self._reply_awaited_since: float | None = None
+        # When the probe in flight was sent, for measuring the round trip; None for no measurement.
+        self._probed_at: float | None = None
+        self._probed_at_session_time = 0.0  # the same by `session_clock`; becomes `received_until`
 
     def connected(self, address: str, now: float) -> None:
         """Start over with a new connection."""
@@ -54,8 +57,11 @@ class Liveness:
         self._reply_awaited_since = None
 
     def heard(self, at: float) -> None:
-        """Count the node's silence from the time `at`, unless it is counted from later already.
-        Either bytes arrived at that time, or the link was idle until then and expected none."""
+        """Restart the node's silence at the time `at`. An earlier time than the last is ignored.
+
+        The link calls this when bytes arrive. It also calls it when it stops being idle, because an
+        idle link expects no bytes.
+        """
         if at > self.heard_at:
             self.heard_at = at
             self._reply_awaited_since = None
@@ -83,10 +89,12 @@ class Liveness:
         else:
             if self._reply_awaited_since is None:
                 quiet_until = self._quiet_until()
+                # Without a probe in flight, no reply can be late. If the returned time is past, the
+                # caller checks again at once, and sends the probe first.
                 if now < quiet_until or not self.is_probing:
                     return quiet_until
-                # The reply's time starts now, not at `quiet_until`: this process may have been
-                # paused.
+                # The time limit for the reply starts now. Starting it at `quiet_until` would be
+                # unfair to the node if this process has been paused since.
                 self._reply_awaited_since = now
             limit = self._reply_awaited_since + self._nodes.timeouts.answer_s(self._address)
         if now >= limit:
@@ -120,7 +128,10 @@ class Liveness:
         sharded.
         """
         routes = self._nodes.routes
-        if routes is None or routes.is_needed:  # it ignores shards, or knows of them already
+        if routes is None:  # the client ignores shards
+            return PROBE
+        is_known_to_be_sharded = routes.is_needed
+        if is_known_to_be_sharded:
             return PROBE
         return _PROBE_WITH_HELLO
 
@@ -129,7 +140,7 @@ class Liveness:
         that were sent before the time `covers`, which is by `session_clock`."""
         self.is_probing = True
         self._probed_at = now
-        self._probe_covers = covers
+        self._probed_at_session_time = covers
         self.refresh_at = now + REFRESH_S
 
     def drop_sample(self) -> None:
@@ -138,10 +149,11 @@ class Liveness:
         self._probed_at = None
 
     def replied(self, kind: int, body: bytes, now: float) -> None:
-        """Process a frame with PROBE_ID: the reply to a probe's greeting, or to its STATUS.
+        """Process a reply to a probe.
 
-        The STATUS ends the probe, and updates the round trip and the list of members. Any other
-        frame, such as an ERROR about no particular request, is ignored.
+        A STATUS_REPLY ends the probe, and updates the round trip and the list of members. A probe
+        may also include a HELLO, whose reply shows whether the cluster has become a shard. Frames
+        of all other kinds are ignored.
         """
         routes = self._nodes.routes
         if (
@@ -153,10 +165,10 @@ class Liveness:
         if kind != Kind.STATUS_REPLY or not self.is_probing:
             return
         self.is_probing = False
-        self.received_until = self._probe_covers
+        self.received_until = self._probed_at_session_time  # the node has all earlier requests
         self.backoff *= 2  # the node is alive, so wait longer before the next probe
         if self._probed_at is not None:
             self._nodes.timeouts.sampled(self._address, now - self._probed_at, now)
-        if self._nodes.endpoint.redirect:
+        if self._nodes.endpoint.redirect:  # without redirects, the client uses only one node
             members = requests.decode_status(body).members
             self._nodes.learn([member.address for member in members])

@@ -12,13 +12,17 @@ NO_ANSWER = "timed out"  # also the text of a socket's TimeoutError
 
 
 def is_foreign(error: BaseException) -> bool:
-    """Return whether the program itself raised the error, and not the network. For example, job
-    queues raise a TimeoutError from a signal handler to limit a job's time."""
-    # The errors of sockets always have an errno or a text.
-    if not error.args or _is_from_signal_handler(error):
+    """Return whether the error is foreign to raftnet's I/O: the user's program has raised it, and
+    not the network. For example, job queues raise a TimeoutError from a signal handler to limit a
+    job's time."""
+    has_no_errno_or_text = not error.args  # a socket's error always has one of them
+    if has_no_errno_or_text or _is_from_signal_handler(error):
         return True
-    # A network's timeout has an errno, or the text of a socket's timeout.
-    return isinstance(error, TimeoutError) and error.errno is None and error.args != (NO_ANSWER,)
+    if not isinstance(error, TimeoutError):
+        return False
+    # A socket's timeout has an errno, or the text "timed out" (NO_ANSWER).
+    is_from_socket = error.errno is not None or error.args == (NO_ANSWER,)
+    return not is_from_socket
 
 
 def _is_from_signal_handler(error: BaseException) -> bool:

@@ -25,7 +25,7 @@ from raftnet.wire.requests import NO_CLUSTER, NodeStatus
 
 NO_SERVER = "the list of servers is empty: pass at least one host:port"
 AVOID_S = 1.0  # how long a node is avoided after a timeout
-_ONE_CLUSTER = 3  # the usual number of nodes
+_USUAL_CLUSTER_SIZE = 3
 _LEARNED_MAX = 64  # members that are not among the given servers
 
 
@@ -45,12 +45,12 @@ class Nodes:
         self.endpoint = endpoint
         if endpoint.redirect:
             self.servers = list(endpoint.servers)
-        else:
+        else:  # a client that follows no redirects talks only to its first server
             self.servers = list(endpoint.servers[:1])
         for server in self.servers:
             parse_address(server)  # raises MalformedError for an invalid address
-        self.nobody = nobody
-        self.redirected = redirected
+        self.nobody = nobody  # called when no node can be reached
+        self.redirected = redirected  # called when a follower names the leader
         self.timeouts = Timeouts()
         # A function that describes what the calls in flight wait for (Client.awaited).
         self.awaited: Callable[[], str] | None = None
@@ -58,13 +58,14 @@ class Nodes:
         self.shard = 0  # this cluster's shard number, or 0 if the client's map does not list it
         self.routes: Any = None  # the client's Routes, which its links update
         self.asked_at = -math.inf  # when another shard was last asked for the map of shards
-        # A call found no leader, or another cluster. So this shard may have been removed or
-        # restored.
+        # Set when a call finds no leader, or meets a node of another cluster. This shard may then
+        # have been removed, or restored from a backup.
         self.is_suspect = False
         self.learned: list[str] = []  # members that are not among the servers
         self.first_resolved: list[str] = []  # the IP addresses of the first server, with port
-        # "cluster" -> the id that was seen first. This is a dict so that `pin` is atomic.
-        self._pinned: dict[str, bytes] = {}
+        # The id of the first cluster seen, under the only key "cluster". It is in a dict so that
+        # the method `pin` can set it atomically.
+        self._cluster_id_cell: dict[str, bytes] = {}
         self._left: dict[str, float] = {}  # address -> when it last failed or was left
         self._avoided: dict[str, float] = {}  # address -> until when redirects to it are ignored
         self._names: dict[str, str] = {}  # address -> the name of the node there
@@ -76,9 +77,10 @@ class Nodes:
         nodes = Nodes(self.endpoint.only(self.way_to(address)))
         cluster = self
         if self.routes:  # in a sharded store, the node may belong to another shard
-            cluster = self.routes.nodes_of(self.routes.number_at(address))
-        nodes.timeouts = cluster.timeouts
-        nodes._pinned = cluster._pinned
+            shard_number = self.routes.number_at(address)
+            cluster = self.routes.nodes_of(shard_number)
+        nodes.timeouts = cluster.timeouts  # has the round trips, and the limits that follow
+        nodes._cluster_id_cell = cluster._cluster_id_cell
         return nodes
 
     def of_other_cluster(self, addresses: Iterable[str]) -> "Nodes":
@@ -96,11 +98,11 @@ class Nodes:
     @property
     def cluster_id(self) -> bytes:
         """The id of the first cluster seen, to which this client is bound."""
-        return self._pinned.get("cluster", NO_CLUSTER)
+        return self._cluster_id_cell.get("cluster", NO_CLUSTER)
 
     def pin(self, cluster_id: bytes) -> bytes:
         """Bind to this cluster unless already bound, and return the id in effect."""
-        return self._pinned.setdefault("cluster", cluster_id)
+        return self._cluster_id_cell.setdefault("cluster", cluster_id)
 
     def learn(self, members: list[str]) -> None:
         """Record the current members, given by their names."""
@@ -150,9 +152,10 @@ class Nodes:
         if not self.servers and not self.learned:
             raise MalformedError(NO_SERVER)
         addresses = self.servers + self.learned
-        # A long list may begin with a whole shard that is down. So if a dial has failed and none
-        # has succeeded yet, use the order: first, last, second, second to last, and so on.
-        if len(self.servers) > _ONE_CLUSTER and self._left and not self.was_reached:
+        # For a sharded store, the user may give the nodes of several clusters in one list. The
+        # first of these clusters may be down. So if a dial has failed and none has succeeded yet,
+        # use the order: first, last, second, second to last, and so on.
+        if len(self.servers) > _USUAL_CLUSTER_SIZE and self._left and not self.was_reached:
             alternating = []
             for from_start, from_end in zip(addresses, reversed(addresses)):
                 alternating += [from_start, from_end]

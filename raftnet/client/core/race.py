@@ -62,12 +62,14 @@ class Race:
         self.address = first  # the winner's, once there is one
         self.has_winner = False
         self.dial_s = dial_s
-        self.greeting_s = dial_s  # the limit for each further step of the winner's greeting
+        # After its first byte, the winner must finish the TLS handshake, if there is one, and its
+        # reply to the greeting. Each of these steps has this time limit.
+        self.greeting_s = dial_s
         self.overtaken: list[str] = []  # the nodes that were still silent when another won
         self._head_start_s = head_start_s
         self._waiting = [Attempt(address) for address in (first, *rivals)]
         self._running: list[Attempt] = []
-        self._head_start_ends_at = -math.inf  # of the newest attempt; no other starts before
+        self._head_start_ends_at = -math.inf  # no further attempt starts until this time
 
     # --- what to do
 
@@ -103,8 +105,8 @@ class Race:
     def began(self, attempt: Attempt, now: float) -> None:
         """Note that the attempt has begun, and start its head start and its time limit.
 
-        Both count from now, not from `take_due`. This process may have needed time in between, for
-        example to load `ssl`, and that is not the node's fault.
+        Both count from now, although the attempt was due earlier. This process may have needed time
+        in between, for example to load `ssl`, and that is not the node's fault.
         """
         attempt.began = now
         if attempt.info is not None:
@@ -130,14 +132,15 @@ class Race:
         least twice that time from now.
         """
         attempt.connecting_s = now - attempt.began
-        attempt.deadline = now + greeting_s(self.dial_s, attempt.connecting_s)
+        answer_limit_s = greeting_s(self.dial_s, attempt.connecting_s)  # longer on a slow network
+        attempt.deadline = now + answer_limit_s
         self._head_start_ends_at = max(self._head_start_ends_at, now + 2 * attempt.connecting_s)
 
     def failed(self, attempt: Attempt, error: Exception, now: float) -> None:
         """Remove a failed attempt, and make the next one due at once.
 
-        If this was the node's last IP address, a rival is dialled again after REDIAL_S. For the
-        race's first address, the error is raised instead, which ends the race.
+        A node has failed once all attempts to it have. If the node is `first`, this raises the
+        error, which ends the race. Any other node is dialled again after REDIAL_S.
         """
         self._running.remove(attempt)
         self._head_start_ends_at = -math.inf
@@ -156,6 +159,7 @@ class Race:
         """
         self.address = winner.address
         self.has_winner = True
+        # The time limit for the rest of the handshake. It is longer if connecting was slow.
         self.greeting_s = greeting_s(self.dial_s, winner.connecting_s)
         earlier = self._running[: self._running.index(winner)]
         self.overtaken = [
@@ -163,8 +167,9 @@ class Race:
         ]
         for attempt in earlier:
             if attempt.info is not None:
-                socket_address = attempt.info[-1]
-                silences.note(silences.overtaken_at, socket_address, winner.began)
+                *_, socket_address = attempt.info  # a result of getaddrinfo
+                times_by_address = silences.overtaken_at  # a table that the whole process shares
+                silences.note(times_by_address, socket_address, winner.began)
 
     def end(self, now: float) -> None:
         """Note that the race is over: won, failed, or interrupted by the program."""
@@ -187,7 +192,8 @@ class LeaderRace(Race):
         others = [address for address in distinct_addresses if address != first]
         rivals = []
         if not is_redirect:
-            rivals = [address for address in others if address != search.trouble.leaderless]
+            leaderless_address = search.trouble.leaderless
+            rivals = [address for address in others if address != leaderless_address]
             rivals = rivals[:RIVALS_MAX]
         head_start_s = max(
             HEAD_START_S_MIN,
@@ -197,20 +203,22 @@ class LeaderRace(Race):
         # A patient race has a longer time limit. That suits a race that includes all nodes: they
         # may be far away, and there is no other node to try. But if the cluster is a shard, the
         # race should end early, so that the client can ask the other shards.
-        is_patient = nodes.only_one or (rivals == others and not nodes.shard)
+        has_only_one_address = nodes.only_one
+        is_patient = has_only_one_address or (rivals == others and not nodes.shard)
         dial_s = nodes.timeouts.dial_s(first, is_patient)
         super().__init__(first, dial_s, rivals, head_start_s)
 
     def found(self, look_up: Attempt, infos: Sequence[AddressInfo]) -> None:
         """Add the attempts for a look-up's result.
 
-        If the look-up was for the first server that the client was given, also record its IP
-        addresses. That server's shard is the client's own cluster, even if a node of another shard
-        wins the race.
+        The user's list of servers may span several clusters of a sharded store. The server at the
+        head of that list decides which of them is the client's own, whichever node wins the race.
+        So that server's IP addresses are recorded, to find it in the map of shards later.
         """
         super().found(look_up, infos)
         nodes = self._search.nodes
-        if look_up.address == nodes.endpoint.address:
+        head_of_list = nodes.endpoint.address
+        if look_up.address == head_of_list:
             hosts_and_ports = [socket_address[:2] for *_, socket_address in infos]
             nodes.first_resolved = [format_address(host, port) for host, port in hosts_and_ports]
 
@@ -228,19 +236,20 @@ class LeaderRace(Race):
 
     def end(self, now: float) -> None:
         """Make later races begin with other nodes than those that did not answer."""
-        for address in self.overtaken:
+        # `left` marks a node, so that the others are dialled first.
+        for address in self.overtaken:  # dialled before the winner, but still without an answer
             self._search.nodes.left(address, now)
         if not self.has_winner:
             self._search.nodes.left(self.first, now)
 
     def retry_first(self) -> bool:
-        """Call this if the dial has failed. Returns whether a rival had won the race, and so has
-        failed later, during its greeting.
+        """Make the next dial go to the first address again, if a rival had won. Returns whether it
+        had.
 
-        In that case the next dial goes to the first address again, without rivals. That node may be
-        slow, but the right one.
+        Call this after connecting has failed. A winner can still fail in the rest of its handshake.
+        The first node may be slower, but the right one, so it is then dialled without rivals.
         """
-        if self.address == self.first:
+        if self.address == self.first:  # the first address has won, or none has
             return False
         self._search.target = self.first
         return True

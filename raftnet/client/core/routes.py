@@ -19,7 +19,7 @@ from raftnet.client.core.nodes import Nodes
 from raftnet.errors import ErrorCode, RaftnetError, RefusedError
 from raftnet.wire.requests import NO_CLUSTER
 from raftnet.wire.shards import ShardMap, View
-from raftnet.wire.slots import FIRST_SHARD, single_slot
+from raftnet.wire.slots import EVERY_SLOT, single_slot
 
 URL_SHARDS = 3  # a URL names the nodes of at most so many shards
 
@@ -30,37 +30,40 @@ class Routes:
     def __init__(self, home: Nodes) -> None:
         self.home = home
         self.map: ShardMap | None = None
-        self.is_needed = False  # whether a call may have to go elsewhere than home
+        self.is_needed = False  # whether the store is sharded, so that calls need routing
         self.sharded_at = math.inf  # by `clock`: the store was sharded at this time or before
         # By `clock`: until when an idempotent command may assume that there are no shards.
         self.unsharded_until = 0.0
         self.greeted: dict[str, bytes] = {}  # address -> the cluster id of the node there
         self._others: dict[bytes, Nodes] = {}  # by cluster id, which a restore changes
-        self._owners: list[Nodes] = []  # by slot, up to FIRST_SHARD
-        self._before_restore: set[bytes] = set()  # the cluster ids in a restored home's map
-        self._informant_counter = itertools.count()
+        # The shard of each slot. One further item is the shard that keeps the tokens.
+        self._owners: list[Nodes] = []
+        # If the home was restored from a backup, its map is not used. The cluster ids in that map
+        # are kept here, to recognize the other shards of the store.
+        self._ids_in_restored_map: set[bytes] = set()
+        self._map_source_counter = itertools.count()  # cycles through the nodes to ask for the map
 
     def attach(self) -> None:
         """Register these routes with the home, so that its connections update the map.
 
-        If this client was derived from another one, it starts with that client's map. The map is
-        then found in the copied nodes or in the endpoint. A client that follows no redirects has no
-        map.
+        If this client was derived from another one, it starts with that client's map. A client that
+        follows no redirects has no map.
         """
         home = self.home
         if not home.endpoint.redirect:
             return
-        if home.routes:
-            store = home.routes.store
-        else:
-            store = home.endpoint.store
+        if home.routes:  # `home` still refers to the other client's routes
+            map_and_age = home.routes.store
+        else:  # the connection settings may carry the other client's map
+            map_and_age = home.endpoint.store
         home.routes = self
-        if store is None:
+        if map_and_age is None:
             return
-        shard_map, age_s = store
+        shard_map, age_s = map_and_age
+        # The home is the cluster of the first server that the map lists. No node has greeted yet.
         if cluster_id := _first_cluster(home.servers, shard_map, greeted={}):
             home.pin(cluster_id)  # sets `home.cluster_id`, unless that is set already
-        if home.cluster_id in _cluster_ids(shard_map):
+        if home.cluster_id in _cluster_ids(shard_map):  # or else it is not the home's store
             self._use(shard_map, age_s)
 
     @property
@@ -80,18 +83,20 @@ class Routes:
         if self.map is None:
             shard_map = view.map
         else:
-            shard_map = self.map.learned(view)
-        self._use(shard_map, age_s=(view.now_ms - view.since_ms) / 1000)
+            shard_map = self.map.learned(view)  # returns the merged map
+        time_since_sharding_s = (view.now_ms - view.since_ms) / 1000
+        self._use(shard_map, time_since_sharding_s)
 
     def _use(self, shard_map: ShardMap, age_s: float) -> None:
         """Adopt a map, and update the owner of each slot and the addresses of the home. `age_s` is
         the time since the store was sharded."""
+        # The age is out of date when it arrives, so the earliest estimate is the best.
         self.sharded_at = min(self.sharded_at, clock() - age_s)
         if shard_map == self.map:
             return
         self.map = shard_map
         home = self.home
-        if not home.endpoint.redirect:
+        if not home.endpoint.redirect:  # the client talks only to one node, and routes nothing
             return
 
         numbers = range(1, len(shard_map.shards) + 1)
@@ -101,7 +106,7 @@ class Routes:
         self._owners = [nodes_by_number[owner] for owner in (*shard_map.owners, shard_map.first)]
         self.is_needed = True  # from now on, each call must look up its shard
         # The home learns its own addresses, and stops dialling those of the other shards.
-        other_addresses: set[str] = set()
+        other_addresses: set[str] = set()  # all addresses at first; the home's are removed below
         for shard in shard_map.shards:
             other_addresses.update(shard.addresses)
         for number, shard in enumerate(shard_map.shards, 1):
@@ -125,7 +130,8 @@ class Routes:
         restored from a backup. Comparing the store id would not be enough, because a test copy that
         was restored from backups has the same one.
         """
-        known_ids = {self.home.cluster_id, *self._before_restore, *_cluster_ids(self.map)}
+        # If the home was restored from a backup, the clusters in its map count as known too.
+        known_ids = {self.home.cluster_id, *self._ids_in_restored_map, *_cluster_ids(self.map)}
         if not view.is_restored and not known_ids.isdisjoint(_cluster_ids(view.map)):
             self.learn(view)
 
@@ -133,11 +139,12 @@ class Routes:
         """Merge the view of the node at `address`, which has greeted with this cluster id.
 
         The first call also binds the home to a cluster: that of the first given server whose shard
-        is known. The map of a shard that was restored from a backup is not used, because that shard
-        may be a copy for a test.
+        is known. The map of a shard that was restored from a backup is never merged, because that
+        shard may be a copy for a test.
         """
         home = self.home
         if home.cluster_id == NO_CLUSTER:
+            # The map may list the first server by one of its IP addresses, `first_resolved`.
             servers = [*home.servers[:1], *home.first_resolved, *home.servers[1:]]
             first_id = _first_cluster(servers, view.map, {address: cluster_id})
             # The id under which the map lists this node's shard. A restore changes the real id.
@@ -147,9 +154,9 @@ class Routes:
             else:
                 home.pin(first_id)
         if cluster_id != home.cluster_id:
-            self.learn_if_related(view)
+            self.learn_if_related(view)  # only if it is of the same store, and not restored
         elif view.is_restored:
-            self._before_restore = _cluster_ids(view.map)  # to recognize the other shards
+            self._ids_in_restored_map = _cluster_ids(view.map)  # to recognize other shards
         else:
             self.learn(view)
 
@@ -166,9 +173,9 @@ class Routes:
         nodes = self._others.get(cluster_id)
         if nodes is None:
             nodes = home.of_other_cluster(addresses)
-            nodes.pin(cluster_id)
+            nodes.pin(cluster_id)  # accept only nodes of this cluster
             nodes.shard = number
-            nodes.routes = home.routes
+            nodes.routes = home.routes  # `self`, unless the client follows no redirects
             nodes = self._others.setdefault(cluster_id, nodes)  # another thread may have been first
         if tuple(nodes.servers) != addresses:
             nodes.servers = list(addresses)
@@ -180,8 +187,9 @@ class Routes:
 
     def owner_of(self, slot: int) -> Nodes:
         """Return the nodes of the shard that owns the slot, as far as this client knows."""
-        # Without a map, `_owners` is empty. The numbers above FIRST_SHARD have no single owner.
-        if self._owners and slot <= FIRST_SHARD:
+        # Without a map, `_owners` is empty. The special numbers from EVERY_SLOT on stand for
+        # requests that have no single owner.
+        if self._owners and slot < EVERY_SLOT:
             return self._owners[slot]
         return self.home
 
@@ -230,7 +238,7 @@ class Routes:
         )
         if not addresses:
             return ""
-        return addresses[next(self._informant_counter) % len(addresses)]
+        return addresses[next(self._map_source_counter) % len(addresses)]
 
     def url_addresses(self, members: list[str]) -> list[str]:
         """Return the addresses for a connection URL: the `members` of one cluster, interleaved with

@@ -20,7 +20,7 @@ from raftnet.wire import requests, shards
 from raftnet.wire.auth import Grant
 from raftnet.wire.greeting import Sharding
 from raftnet.wire.shards import View
-from raftnet.wire.slots import FIRST_SHARD
+from raftnet.wire.slots import EVERY_SLOT
 
 LOCAL_MAP = requests.encode_read(True, shards.encode_shards())  # needs no leader
 ASK_AFTER_S = 0.5  # an informant is asked once an outage has lasted this long
@@ -58,8 +58,8 @@ class ShardSearch:
     # --- the node that was dialled
 
     def wants_map(self, met: Greeted) -> bool:
-        """Record the greeting of the new connection `met`, and return whether the link must read
-        the map from that node before anything else.
+        """Record the cluster id of the node on the new connection `met`. Return whether the link
+        must read the map from that node before anything else.
 
         It must if the node belongs to a shard, and the client has no map yet or expected another
         cluster.
@@ -70,7 +70,9 @@ class ShardSearch:
         routes.greeted[met.address] = met.cluster_id
         if met.sharding != Sharding.SHARD:
             return False
-        routes.home.grant = met.grant  # the token's rights, which `leaving` needs
+        # The token's rights apply to the whole store, and are kept with the client's own cluster. A
+        # token may be limited to a prefix of names, which routing needs to know.
+        routes.home.grant = met.grant
         return routes.map is None or met.cluster_id != self._nodes.cluster_id
 
     def take_map(self, met: Greeted, body: bytes | None) -> FrameError | None:
@@ -87,19 +89,23 @@ class ShardSearch:
         except (RefusedError, MalformedError):
             return FrameError(f"{met.address} did not return the map of its store")
         routes.meet(met.address, met.cluster_id, view)
-        # an operator has given up its shard
-        if routes.map is not None and view.number in routes.map.lost:
+        is_lost = routes.map is not None and view.number in routes.map.lost
+        if is_lost:  # an operator has given up the node's shard
+            # Move on, unless this link is for that very cluster: its other nodes are lost too.
             if met.cluster_id != nodes.cluster_id:
                 return FrameError(f"{met.address} belongs to shard {view.number}, which is lost")
-        elif routes.map is None and view.is_restored and nodes.has_untried(met.address):
+        elif routes.map is None and view.is_restored and nodes.has_untried(besides=met.address):
             # A restored shard serves nothing yet, and another given server may have a usable map.
             return FrameError(f"{met.address} waits for `raftnet shards sync`")
         return None
 
     def excuse(self, met: Greeted) -> str:
-        """Return a harmless explanation for a node with another cluster id: it belongs to another
-        shard, or is still starting. Returns "" if there is none, so that the list of servers may be
-        wrong."""
+        """Return a harmless explanation for why the node on the new connection `met` has another
+        cluster id than expected, or "" if there is none.
+
+        The node may belong to another shard, and this link then stops dialling its address. Or it
+        may still be starting.
+        """
         nodes = self._nodes
         routes = nodes.routes
         if routes is None:
@@ -108,7 +114,7 @@ class ShardSearch:
         if number and number != nodes.shard:  # 0 means that the map does not list that cluster
             nodes.forget([met.address])
             return f"{met.address} belongs to shard {number}"
-        if met.sharding == Sharding.UNKNOWN:
+        if met.sharding == Sharding.UNKNOWN:  # it has not applied its log since it started
             return f"{met.address} belongs to another cluster or shard, and is still starting"
         return ""
 
@@ -137,7 +143,8 @@ class ShardSearch:
 
         Usually these are the ones whose slot has another owner. But when the client gets its first
         map, all that can move are returned. They are then sent again in a session whose id names
-        its shard, so that a resume token works with any list of servers.
+        its shard. A client that later asks for such a request's outcome can thus find the shard,
+        whatever servers it was given.
         """
         nodes = self._nodes
         routes = nodes.routes
@@ -147,11 +154,12 @@ class ShardSearch:
         self._had_map = True
         leaving = []
         for exchange in exchanges:
-            slot = exchange.movable_slot(routes.home.grant.prefix)
+            token_prefix = routes.home.grant.prefix  # the client may use only names that have it
+            slot = exchange.movable_slot(token_prefix)
             if slot is None:  # it has no slot, or may have been executed here
                 continue
-            # The numbers above FIRST_SHARD stand for requests that have no single owner.
-            if is_first_map or (slot <= FIRST_SHARD and routes.owner_of(slot) is not nodes):
+            # The special numbers from EVERY_SLOT on stand for requests with no single owner.
+            if is_first_map or (slot < EVERY_SLOT and routes.owner_of(slot) is not nodes):
                 leaving.append(exchange)
         return leaving
 
@@ -160,6 +168,8 @@ class ShardSearch:
         lists another cluster id under its number."""
         nodes = self._nodes
         routes = nodes.routes
-        if routes is None or not nodes.shard or routes.nodes_of(nodes.shard) is nodes:
+        if routes is None or not nodes.shard:
+            return ""
+        if routes.nodes_of(nodes.shard) is nodes:  # there is one Nodes object for each cluster id
             return ""
         return f"shard {nodes.shard} was given up, or restored from a backup"
