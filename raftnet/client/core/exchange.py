@@ -68,13 +68,13 @@ class Read:
     def __init__(
         self, kind: int, body: bytes, reply_kind: int, request_id: int, of_leader: bool = False
     ):
-        self._of_leader = of_leader  # a STATUS that only the leader's answer satisfies
+        self._of_leader = of_leader  # for a status request: whether to reject a follower's reply
         self._frame = frames.encode_frame(kind, request_id, body)
         self._reply_kind = reply_kind
         self._request_id = request_id
         self._must_send = True
         self.answer: bytes | None = None  # the reply's body
-        self.refused = 0  # the code of the newest refusal
+        self.refused = 0  # the error code of the newest refusal, or 0 if there was none
 
     @property
     def unanswered(self) -> bool:
@@ -148,9 +148,9 @@ class NextChange(Read):
     """A WATCH of a key that lasts until the first change. `answer` is the WATCH_EVENT with that
     change. It is None if the node no longer has the requested changes.
 
-    `while_value` is for a watch from index 0, whose first event has the key's current value. If
-    that value equals `while_value`, the watch continues, and the first event is the answer until
-    the key changes. Any other value ends the watch at once.
+    `while_value` is for a watch from index 0, whose first event has the key's current value. Any
+    value but `while_value` ends the watch at once. Otherwise the watch continues. `answer` holds
+    the first event meanwhile, and a later change replaces it.
     """
 
     _is_over = False
@@ -173,9 +173,10 @@ class NextChange(Read):
         if self._is_over or request_id != self._request_id:
             return None
         if kind == Kind.WATCH_EVENT:
+            # The list is empty if the node only reports progress, and None if the watch has ended.
             changes = watches.decode_watch_event(body).changes
-            is_first = self._while_value is not None and self.answer is None
-            if changes or is_first:
+            has_current_value = self._while_value is not None and self.answer is None
+            if changes or has_current_value:
                 self.answer = body
                 values = [change.value for change in changes or ()]
                 # Continue only if the event shows nothing but the value `while_value`.
@@ -209,8 +210,8 @@ class EarlierRequest(Read):
     """A request of a session that another process began, sent again with the same sequence numbers.
 
     The cluster returns the stored replies of the commands that it has executed, and executes the
-    others now. `late` means that the session may have expired. Nothing is then executed unless it
-    still exists.
+    others now. `sequence` is the number of the first command. `late` means that the session may
+    have expired. Commands are then executed only if the cluster still has the session.
     """
 
     known = False
@@ -218,16 +219,17 @@ class EarlierRequest(Read):
     def __init__(
         self, session: bytes, sequence: int, late: bool, commands: list[bytes], request_id: int
     ) -> None:
+        # `acknowledged` tells the cluster up to which command the client has received the replies.
         if late:
-            # The cluster does not open an expired session again for a request that acknowledges
-            # any reply. So this number must be above 0, even in the session's first request.
+            # Only a request with `acknowledged` = 0 may open a session, and an expired session must
+            # not be opened again. `sequence - 1` would be 0 in a session's first request.
             acknowledged = sequence
         else:
-            acknowledged = sequence - 1  # the replies to all earlier commands were received
+            acknowledged = sequence - 1
         body = requests.encode_request(session, sequence, acknowledged, commands)
         super().__init__(Kind.REQUEST, body, Kind.REPLY, request_id)
         self._sequence = sequence
-        self._slot = slots.slot_of_session(session)
+        self._slot = slots.slot_of_session(session)  # a stream's session id names its queue's slot
 
     def movable_slot(self, prefix: bytes) -> int | None:
         """Return the session's slot, or None if the session stays at one shard. The session of a
@@ -240,7 +242,8 @@ class EarlierRequest(Read):
         return REROUTED
 
     def _check(self, body: bytes) -> Refusal | None:
-        """Return the refusal in a REPLY, or None. Raises MalformedError for another sequence."""
+        """Return the refusal in a REPLY, or None. Raises MalformedError if the reply does not begin
+        with the request's first sequence number."""
         reply = requests.decode_reply(body)
         if reply.refusal is not None:
             return Refusal(*reply.refusal, leader="")

@@ -35,12 +35,13 @@ _SEND_AGAIN = Refusal(ErrorCode.BUSY, "the request is being sent again", "")
 def session_after(
     old: ClientSession, idle_s: float, shard: int, request_ids: Iterator[int]
 ) -> ClientSession:
-    """Return a new session for single calls, to replace `old`, which was unused for `idle_s`. If
-    the cluster still has `old`, the new session closes it."""
+    """Return a new session to replace `old`, which was unused for `idle_s`. If the cluster still
+    has `old`, the new session closes it."""
     session = new_session(shard, request_ids)
     if not old.acknowledged or idle_s >= SESSION_IDLE_S:  # never answered, or left to expire
         return session
-    return ReplacingSession(session.session, request_ids, old)
+    session_id = session.session
+    return ReplacingSession(session_id, request_ids, old)
 
 
 def fallback_of(session: ClientSession) -> ClientSession | None:
@@ -62,8 +63,9 @@ class ReplacingSession(ClientSession):
         self, session: bytes, request_ids: Iterator[int], old: ClientSession | None
     ) -> None:
         super().__init__(session, request_ids=request_ids)
-        # Set if the cluster has no room for this session, but `old` can continue. Nodes below state
-        # version 3 count closed sessions, so a CLOSE makes no room there.
+        # A session that continues `old`, if the cluster refuses this one for lack of room. That
+        # happens in older clusters (state version below 3), where a closed session still counts
+        # towards `sessions_max`.
         self.fallback: ClientSession | None = None
         self._old_id = b""
         self._close_sequence = 0
@@ -73,28 +75,34 @@ class ReplacingSession(ClientSession):
         self._is_close_due = old is not None
         self._close_request_id: int | None = None  # of the CLOSE in flight
         self._has_closed_old = False  # the cluster executed this copy's CLOSE
-        self._is_past_window = False  # the first request is retried beyond the retry window
-        self._is_waiting = False  # the first request waits for messages
+        # Whether the first request is retried after the usual time limit for retries.
+        self._is_late_retry = False
+        self._has_waited_at_node = False  # the first request has waited there for messages
 
     @property
     def _may_have_expired(self) -> bool:
         """Whether the cluster may have executed the first request, and forgotten this session
         since.
 
-        Sending that request again would then open the session again, and execute it twice. So it is
-        held back until the CLOSE is answered. `old` expires before this session, so if the cluster
-        still knows `old`, the retry is safe.
+        Sending that request again would then execute it twice. So the request is held back until
+        the CLOSE is answered. `old` was used earlier, and so expires first. If the cluster still
+        knows `old`, it knows this session too, and the retry is safe.
         """
-        # The request is retried beyond the usual time limit for retries, has not kept the session
-        # alive by waiting at a node, and has an unknown outcome.
-        return self._is_past_window and not self._is_waiting and not self.known
+        if not self._is_late_retry:
+            return False
+        if self._has_waited_at_node:  # a session does not expire while its request waits at a node
+            return False
+        was_not_executed = self.known
+        return not was_not_executed
 
     def output(self, now: float) -> bytes:
-        """Return the frames to send now. Until the first request is answered, they begin with the
-        CLOSE for `old`."""
+        """Return the frames to send now. The CLOSE for `old` goes ahead of the first request. If
+        the connection is lost before that request is answered, both are sent again."""
         if not self._is_close_due or self.acknowledged:
             return ClientSession.output(self, now)  # hot path: super() is slower
-        if self._may_have_expired:  # send only the CLOSE, whose answer shows if a retry is safe
+        # If this session may have expired, resending its request could execute it twice. So send
+        # only the CLOSE. If the cluster still knows the older session, it knows this one too.
+        if self._may_have_expired:
             if self._close_request_id is not None:  # it is in flight already
                 return b""
             return self._close_frame()
@@ -125,37 +133,40 @@ class ReplacingSession(ClientSession):
         """Allow the unanswered frames to be sent again, however old they are. This session may have
         expired by now, so `output` first checks with the CLOSE that a retry is safe."""
         super().restart_window()
-        self._is_past_window = True
+        self._is_late_retry = True
 
     def heard(self, asked: float) -> None:
         """Note that the request is waiting for messages at a node that was alive at the time
         `asked`. A session does not expire while its request waits, so this one outlives `old`."""
         super().heard(asked)
-        self._is_waiting = True
+        self._has_waited_at_node = True
 
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
-        """Process one frame from the node, and return its Refusal, if any. Sets `fallback` if the
-        cluster has no room for this session."""
+        """Process one frame from the node, and return its Refusal, if any. If the cluster has no
+        room for this session, `fallback` may be set to a session that continues `old`. The caller
+        then retries its request in that session."""
         if self.acknowledged:
-            return ClientSession.receive(self, kind, request_id, body)  # hot path
+            return ClientSession.receive(self, kind, request_id, body)  # faster than super()
         if request_id == self._close_request_id:
             return self._receive_for_close(kind, body)
         refusal = super().receive(kind, request_id, body)
         has_no_room = refusal is not None and refusal.code == ErrorCode.SESSION_LIMIT
-        # Continue `old` only if the request was certainly not executed (`known`), and this process
-        # got the reply to the CLOSE. Only one copy of a process gets that reply, so no other copy
-        # uses `old`. Its next sequence number is the one after the CLOSE.
-        if has_no_room and self.known and self._has_closed_old:
+        # An older cluster keeps counting a closed session, and lets it take further commands. Only
+        # one copy of a process gets the reply to the CLOSE, so only that copy may continue `old`.
+        was_not_executed = has_no_room and self.known
+        if was_not_executed and self._has_closed_old:
             self.fallback = ClientSession(self._old_id, self._close_sequence + 1, self._request_ids)
         return refusal
 
     def _receive_for_close(self, kind: int, body: bytes) -> Refusal | None:
         """Process the answer to the CLOSE of `old`.
 
-        Usually the first request was sent along with the CLOSE, and this returns None. If that
-        request was held back for this answer, a Refusal is returned. It is _SEND_AGAIN if the
-        request is now safe to send, and otherwise the node's refusal of the CLOSE.
+        Usually the first request was sent along with the CLOSE, and this returns None. But if this
+        session may have expired, the request was held back until now, and a Refusal is returned.
+        That is _SEND_AGAIN, which only makes the link send the request, if doing so is safe.
+        Otherwise it is the node's refusal of the CLOSE.
         """
+        # `_is_close_due` stays set while the CLOSE is in flight without the request.
         is_request_held_back = self._is_close_due and self._may_have_expired
         self._close_request_id = None
         refusal = None
@@ -168,7 +179,8 @@ class ReplacingSession(ClientSession):
             if reply.refusal is not None:
                 refusal = Refusal(*reply.refusal, leader="")
 
-        # Both answers show that the cluster still knows `old`, so this session has not expired.
+        # Success and ALREADY_ACKNOWLEDGED each show that the cluster still knows `old`. That
+        # expires before this session, so this session has not expired either.
         if refusal is None or refusal.code == ErrorCode.ALREADY_ACKNOWLEDGED:
             self._is_close_due = False
             refusal = _SEND_AGAIN

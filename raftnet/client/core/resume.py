@@ -39,9 +39,10 @@ class Token(NamedTuple):
     def __str__(self) -> str:
         number = request_checksum(self.marked)
         digits = CHECKSUM_DIGITS
-        if self.sent:
+        sent_at = self.sent  # a Unix time, or 0.0 if it is unknown
+        if sent_at:
             # The time takes as many digits as the checksum.
-            minutes = int(self.sent // _MINUTE_S) & _CHECKSUM_MASK
+            minutes = int(sent_at // _MINUTE_S) & _CHECKSUM_MASK
             number |= minutes << _CHECKSUM_BITS
             digits *= 2
         return f"{self.session.hex()}:{self.sequence}:{number:0{digits}x}"
@@ -81,15 +82,14 @@ class Resumed:
                 "only the parent process can resume that request: to resume it "
                 "here, create a Client with `resume` in this process"
             )
-        if not is_of(self._number, marked):
+        does_checksum_match = is_of(self._number, marked)
+        if not does_checksum_match:
             raise MalformedError(
                 "the resume token belongs to a different request, so nothing was "
                 "sent: repeat the original command with the same arguments"
             )
+        sent_at = self.sent  # a Unix time in seconds, or 0.0 if the token has none
+        is_late = sent_at > 0 and time.time() - sent_at > LATE_S
         return ClientSession(
-            self.session_id,
-            self._sequence,
-            request_ids,
-            resumed=True,
-            late=self.sent > 0 and time.time() - self.sent > LATE_S,
+            self.session_id, self._sequence, request_ids, resumed=True, late=is_late
         )

@@ -39,16 +39,21 @@ class StreamSession(ReplacingSession):
         super().__init__(self._new_id(), request_ids, old=None)
 
     def output(self, now: float) -> bytes:
-        """Return the frames to send now. New commands that follow a pause get a new session id,
-        unless earlier commands are still in flight."""
+        """Return the frames to send now.
+
+        New commands that follow a pause get a new session id, unless earlier commands are still in
+        flight. During the pause, this process may have been saved as an image and restored several
+        times, and the copies must not share an id.
+        """
         if self._waiting:
             pause_s = now - self._written_at
             self._written_at = now
             if pause_s >= PAUSE_S and not self._frames:
-                # the session to close, unless it was never answered or is left to expire
+                # Close the old id, unless it has never had an answer, or was idle for so long that
+                # it will expire soon anyway.
                 old = None
                 if self.acknowledged and pause_s < SESSION_IDLE_S:
-                    old = self.plain_copy()
+                    old = self.plain_copy()  # keeps the old id, which `self` is about to lose
                 self._continue_in(ClientSession(self._new_id()), old)
         return super().output(now)
 
@@ -61,10 +66,13 @@ class StreamSession(ReplacingSession):
         refusal = super().receive(kind, request_id, body)
         if refusal is None:
             return None
-        if self.fallback is not None:  # no room for this session, but the previous one can continue
+        # The base class sets `fallback` to the previous session if this one was refused for lack of
+        # room, and the previous one can continue.
+        if self.fallback is not None:
             self._continue_in(self.fallback)
         elif refusal.code == ErrorCode.SESSION_EXPIRED and self.known and self.acknowledged:
-            # `known` means that the unanswered commands were certainly not executed.
+            # The session has had answers before, but is gone now. The unanswered commands were
+            # certainly not executed (`known`), so they can safely be sent under a new id.
             self._continue_in(ClientSession(self._new_id()))
         else:
             return refusal
@@ -80,14 +88,18 @@ class StreamSession(ReplacingSession):
 
     def _continue_in(self, other: ClientSession, old: ClientSession | None = None) -> None:
         """Take over the id and the sequence numbers of `other`, and submit the unanswered commands
-        again under that id. If `old` is given, a CLOSE for that session is sent ahead of them."""
+        again under that id. `old`, if given, has the id that was used so far. A CLOSE for it is
+        sent ahead of the commands."""
         unanswered = []
         for frame in self._frames:
             for command in commands.split_commands(frame.body, REQUEST_HEAD_BYTES):
-                unanswered.append(encode_counted(command))  # with its length in front, as submitted
+                with_length_prefix = encode_counted(command)  # the form in which it was submitted
+                unanswered.append(with_length_prefix)
         unanswered += self._waiting
-        answers = self._answers  # these must survive the reset
-        ReplacingSession.__init__(self, other.session, self._request_ids, old)
+        # Reset this object with the base class's constructor, but keep the answers so far.
+        answers = self._answers
+        new_id = other.session
+        ReplacingSession.__init__(self, new_id, self._request_ids, old)
         self.next_sequence = other.next_sequence
         self.acknowledged = other.acknowledged
         self._answers = answers
@@ -120,15 +132,17 @@ class SlotSessions:
     def closing(self, idle_s: float) -> list[ClientSession]:
         """Forget all sessions, and return those that the caller should close at the cluster.
 
-        These are the sessions that were used within `idle_s`. Each has a CLOSE submitted.
+        These are the sessions that were used within `idle_s`; older ones are left to expire. Each
+        has a CLOSE queued, which the caller must send.
         """
         idle = self._idle
         now = session_clock()
         self._idle = {}
         sessions = []
         for idle_of_slot in list(idle.values()):
-            for stream_session, used in idle_of_slot:
-                if now - used < idle_s:
+            for stream_session, used_at in idle_of_slot:
+                if now - used_at < idle_s:
+                    # Use an ordinary session, because a StreamSession changes its id after a pause.
                     sessions.append(stream_session.plain_copy())
         for session in sessions:
             session.submit(commands.encode_close())
