@@ -28,18 +28,20 @@ class KeyIds(NamedTuple):
 
     @classmethod
     def random(cls) -> "KeyIds":
-        """Return two random ids, of which the update's sorts first.
+        """Return two random ids. The update key gets the lower one.
 
         A listing in several pages then reads the update before the totals. In the other order, it
         could get old totals and a newer update that does not fit them, and the counters would seem
         to fall.
         """
         ids = [os.urandom(4).hex().encode() for _ in cls._fields]
-        return cls(*sorted(ids))
+        lower, higher = sorted(ids)
+        return cls(update=lower, totals=higher)
 
 
 class FigureKeys:
-    """The two keys of one queue."""
+    """The two keys in which one pool publishes the figures of one queue. `ids` are the last parts
+    of their names, and differ for each pool."""
 
     def __init__(self, queue: str, ids: KeyIds) -> None:
         self.totals_bytes = 0  # the size of the last totals
@@ -47,17 +49,17 @@ class FigureKeys:
         self._totals_key = folder + ids.totals
         self._update_key = folder + ids.update
         self._totals_due_at = -math.inf
-        self._header = b""  # of the updates of the last totals
-        self._since_totals: dict[str, Tally] = {}  # by task
+        self._header = b""  # begins each update, and has a checksum of the totals that it extends
+        self._tallies_since_totals: dict[str, Tally] = {}  # by task
 
     def add(self, task: str, outcome: str, durations_s: list[float], now: float) -> None:
-        """Count one attempt for each of the durations, for the updates that follow the last
-        totals."""
-        if now >= self._totals_due_at:  # the next write is the totals, which include these
+        """Count finished attempts for the next update. `durations_s` has one item per attempt."""
+        # If the totals are due, no update needs these. The caller counts them for the totals.
+        if now >= self._totals_due_at:
             return
-        if task not in self._since_totals:
-            self._since_totals[task] = Tally(now)
-        self._since_totals[task].add(outcome, durations_s, now)
+        if task not in self._tallies_since_totals:
+            self._tallies_since_totals[task] = Tally(now)
+        self._tallies_since_totals[task].add(outcome, durations_s, now)
 
     def note_failed_write(self) -> None:
         """Write the totals next time, because the cluster may not have the last ones."""
@@ -76,15 +78,16 @@ class FigureKeys:
         if now < self._totals_due_at and not is_last:
             return {self._update_key: self._update(pool_fields, tallies, now)}
 
-        self._since_totals.clear()
+        self._tallies_since_totals.clear()
         tasks = {task: tally.document(now) for task, tally in tallies.items()}
         totals = _encode(pool_fields, tasks)
         self.totals_bytes = len(totals)
         if self.totals_bytes <= SMALL_BYTES or is_last:
             return {self._totals_key: totals}
 
-        # The totals are large, so only updates are written for a while. Old readers ignore updates,
-        # and would show the pool as silent. So announce a long time until the next write.
+        # The totals are large, so only updates are written for a while. Readers of version 0.2.0
+        # ignore updates, and would show the pool as silent. So announce a time that lasts until the
+        # next totals. Those come with the first write after TOTALS_S, so allow a margin.
         totals = _encode(pool_fields | {"next_s": 2 * TOTALS_S}, tasks)
         self._totals_due_at = now + TOTALS_S
         self._header = header_of(self._totals_key, totals)  # ties the updates to these totals
@@ -100,7 +103,7 @@ class FigureKeys:
         totals_at = self._totals_due_at - TOTALS_S
         tasks = {
             task: tally.document(now) | tallies[task].replaced_fields(totals_at, now)
-            for task, tally in self._since_totals.items()
+            for task, tally in self._tallies_since_totals.items()
         }
         return encode_update(self._header, _encode(pool_fields, tasks))
 

@@ -45,23 +45,24 @@ def can_have_figures(queue: str) -> bool:
 
 
 class QueueFigures:
-    """A pool's running jobs and counts of attempts for one queue.
+    """A worker pool's running jobs and counts of attempts for one queue.
 
-    Jobs that have no task, and the tasks beyond TASKS_MAX, are counted under `fallback_name`.
+    `ids` are the pool's own suffixes for the keys that the figures are written to. Jobs that have
+    no task, and the tasks beyond TASKS_MAX, are counted under `fallback_name`.
     """
 
     def __init__(self, queue: str, ids: KeyIds, fallback_name: str) -> None:
-        self._keys = FigureKeys(queue, ids)
+        self._encoder = FigureKeys(queue, ids)
         self._fallback_name = fallback_name
         self._tallies: dict[str, Tally] = {}  # by task
         self._running: list[RunningJob] = []
         self._has_changed = True  # since the last write
-        self._changed_interval_s = CHANGED_S  # the interval while `_has_changed`
+        self._write_interval_after_change_s = CHANGED_S
 
     def add(self, task: str, outcome: str, durations_s: list[float], now: float) -> None:
         """Count one attempt with this outcome for each of the durations."""
         self._tally(task, now).add(outcome, durations_s, now)
-        self._keys.add(self._published_name(task), outcome, durations_s, now)
+        self._encoder.add(self._published_name(task), outcome, durations_s, now)
         self._has_changed = True
 
     def note_failure(self, task: str, failure: Failure, now: float) -> None:
@@ -76,9 +77,9 @@ class QueueFigures:
 
     def note_failed_write(self) -> None:
         """Have the figures written again in full, at the interval RETRY_S."""
-        self._keys.note_failed_write()
+        self._encoder.note_failed_write()
         self._has_changed = True
-        self._changed_interval_s = RETRY_S
+        self._write_interval_after_change_s = RETRY_S
 
     def is_failing(self, task: str, now: float) -> bool:
         """Return whether most of a task's recent attempts have failed."""
@@ -88,7 +89,7 @@ class QueueFigures:
         """Return whether to write the figures when the pool is `second` seconds old. The interval
         is shortest if they have changed, and longest if no job is running."""
         if self._has_changed:
-            return second % self._changed_interval_s == 0
+            return second % self._write_interval_after_change_s == 0
         if self._running:
             return second % BUSY_S == 0
         return second % IDLE_S == 0
@@ -113,13 +114,13 @@ class QueueFigures:
             "busy": len(self._running),
             "running": [self._running_row(job, now) for job in oldest],
         }
-        values = self._keys.values(fields, self._tallies, now)
+        values = self._encoder.values(fields, self._tallies, now)  # encodes them for their keys
 
         self._has_changed = False
-        if self._keys.totals_bytes > _LARGE_BYTES:
-            self._changed_interval_s = BUSY_S
+        if self._encoder.totals_bytes > _LARGE_BYTES:  # write large figures less often
+            self._write_interval_after_change_s = BUSY_S
         else:
-            self._changed_interval_s = CHANGED_S
+            self._write_interval_after_change_s = CHANGED_S
         return values
 
     def _running_row(self, job: RunningJob, now: float) -> list[Any]:

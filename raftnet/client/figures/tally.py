@@ -65,21 +65,23 @@ class Tally:
 
     def __init__(self, now: float) -> None:
         self._outcomes: Counter[str] = Counter()
-        self._total_s = 0.0
+        self._total_s = 0.0  # the sum of all durations
         self._durations: Counter[int] = Counter()  # all attempts, by their bucket in EDGES_S
-        self._older_copy: Counter[int] = Counter()  # see `_copy_durations_if_due`
+        # Two copies of `_durations`, taken at least half an hour apart. Subtracting the older one
+        # from `_durations` leaves the recent attempts.
+        self._older_copy: Counter[int] = Counter()
         self._newer_copy: Counter[int] = Counter()
-        self._copied_at = now
+        self._aged_at = now
         self._periods: deque[_PeriodCounts] = deque(maxlen=_PERIODS_MAX)
         self._reasons: dict[bytes, _Reason] = {}  # by kind; the latest is last
         self._failed_ids: deque[int] = deque(maxlen=_FAILED_IDS_MAX)  # of the latest failures
-        self._blocks_ticks = False  # whether the last failure holds up a schedule
+        self._holds_up_schedule = False  # whether the last failed job delays a schedule's runs
 
     def add(self, outcome: str, durations_s: list[float], now: float) -> None:
         """Count one attempt with this outcome for each of the durations: in the totals, in the
         histogram of durations, and in the current period."""
-        self._copy_durations_if_due(now)
-        if outcome == RETRY_AFTER_ERROR:
+        self._age_recent_durations(now)
+        if outcome == RETRY_AFTER_ERROR:  # published as a retry, but a failure in the period below
             self._outcomes["retry"] += len(durations_s)
         else:
             self._outcomes[outcome] += len(durations_s)
@@ -96,13 +98,13 @@ class Tally:
         if outcome in FAILURES:
             period.failed += len(durations_s)
 
-    def _copy_durations_if_due(self, now: float) -> None:
+    def _age_recent_durations(self, now: float) -> None:
         """Copy the histogram of durations every half hour, and keep the last two copies.
         Subtracting the older copy from the histogram then leaves only the recent attempts."""
-        if now > self._copied_at + _HALF_HOUR_S:
+        if now > self._aged_at + _HALF_HOUR_S:
             self._older_copy = self._newer_copy
             self._newer_copy = self._durations.copy()
-            self._copied_at = now
+            self._aged_at = now
 
     def note_failure(self, failure: Failure, now: float) -> None:
         """Remember why a job has failed. The attempt itself is counted by `add`."""
@@ -117,13 +119,16 @@ class Tally:
             del self._reasons[oldest_kind]
 
         self._failed_ids.append(failure.message_id)
-        self._blocks_ticks = failure.blocks_ticks
+        self._holds_up_schedule = failure.blocks_ticks
 
     def periods(self, now: float) -> list[Period]:
-        """Return the last periods in which attempts have ended, the oldest first."""
+        """Return the last _PERIODS_MAX periods in which attempts have ended, the oldest first. Each
+        has its age in seconds in place of its start time."""
         return [
-            Period(round(now - period.start, 1), period.attempts, period.failed)
-            for period in self._periods
+            Period(
+                age_s=round(now - counts.start, 1), attempts=counts.attempts, failed=counts.failed
+            )
+            for counts in self._periods
         ]
 
     def document(self, now: float) -> dict[str, Any]:
@@ -131,28 +136,30 @@ class Tally:
         return {
             "outcomes": self._outcomes,
             "total_s": round(self._total_s, 6),
-            "durations": list(self._durations.items()),
-            "recent": self._recent_durations(),
+            "durations": list(self._durations.items()),  # a histogram, as (bucket, count)
+            "recent": self._recent_durations(),  # the same, for the recent attempts only
             "periods": self.periods(now),
             "reasons": self._commonest_reasons(now),
-            "blocks_ticks": self._blocks_ticks,
+            "blocks_ticks": self._holds_up_schedule,
         } | self._failed_ids_field()
 
     def replaced_fields(self, since: float, now: float) -> dict[str, Any]:
         """Return the fields of an update that replace those of the totals, because they cannot be
         added up.
 
-        `since` is when the totals were written. `recent` is the histogram of recent durations.
-        Usually it is left empty, and the reader adds the update's durations to its own. It is sent
-        in full only if old attempts have dropped out of it since then.
+        `since` is when the totals were written. The field "recent" is the histogram of recent
+        durations. Usually this field is left empty, and readers add the update's durations to the
+        histogram in the totals. That fails once old attempts have dropped out of the histogram, so
+        it is then sent in full.
         """
         recent = []
-        if self._copied_at > since:
+        have_old_attempts_dropped_out = self._aged_at > since
+        if have_old_attempts_dropped_out:
             recent = self._recent_durations()
         return {
             "recent": recent,
             "reasons": self._commonest_reasons(now),
-            "blocks_ticks": self._blocks_ticks,
+            "blocks_ticks": self._holds_up_schedule,
         } | self._failed_ids_field()
 
     def _failed_ids_field(self) -> dict[str, list[int]]:

@@ -54,7 +54,8 @@ def flag(value: object, name: str) -> bool:
 
 def checked_integer(number: Any, name: str) -> int:
     """Return `number` if it is an unsigned 64-bit integer, such as an index. Raises
-    ArgumentTypeError otherwise, also for True."""
+    ArgumentTypeError otherwise. True is refused, so that it is not taken for 1. False is accepted
+    as 0."""
     if number is True or not hasattr(number, "__index__") or not 0 <= number <= _INTEGER_MAX:
         raise wrong_type(name, "a non-negative integer", number)
     return number

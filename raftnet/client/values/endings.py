@@ -148,8 +148,12 @@ def is_request(error: BaseException | None) -> bool:
 
 
 def has_failed(error: BaseException) -> bool:
-    """Return whether the exception is a failure, or a Retry that was raised from one."""
-    leaf = _only_leaf(error)
+    """Return whether the job has ended because of an error.
+
+    Reject and Retry are deliberate requests, and so do not count. But a Retry that was raised
+    `from` an error does count.
+    """
+    leaf = _only_leaf(error)  # unwraps an exception group that has only one exception
     if isinstance(leaf, Retry):
         return leaf.__cause__ is not None
     return not isinstance(leaf, Reject)

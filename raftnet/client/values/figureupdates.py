@@ -41,17 +41,19 @@ def encode_update(header: bytes, document: bytes) -> bytes:
 def decode_records(values: list[StoredValue]) -> list[Record]:
     """Return a record for each pool among the keys of one queue: its totals, with their update
     applied. An update that belongs to other totals is ignored."""
-    updates = {  # by header
+    # An update begins with a header that identifies its totals. Index the updates by that header.
+    updates = {
         stored.value[: _HEADER.size]: stored for stored in values if stored.value.startswith(_MARK)
     }
     records = []
-    for totals in values:
-        record = decode(totals.key, totals.value, totals.age_s)
-        if record is None:  # an update, or a value that no pool has written
+    for stored in values:
+        record = decode(stored.key, stored.value, stored.age_s)
+        if record is None:  # not totals: an update, or a value that no pool has written
             continue
-        update = updates.get(header_of(totals.key, totals.value))
+        expected_header = header_of(stored.key, stored.value)  # computed from the totals
+        update = updates.get(expected_header)
         if update is not None:
-            changes = decode(totals.key, _document_in(update.value), update.age_s)
+            changes = decode(stored.key, _document_in(update.value), update.age_s)
             if changes is not None:
                 record = _updated(record, changes)
         records.append(record)
@@ -72,13 +74,15 @@ def _updated(totals: Record, changes: Record) -> Record:
     for task, changed in changes.tasks.items():
         figures = totals.tasks.setdefault(task, TaskFigures())
         figures.add(changed)
-        # `recent` is the histogram of recent durations. An update has it only if old attempts have
-        # dropped out of it. Otherwise the update's new durations are added.
+        # `recent` is the histogram of recent durations. An update usually leaves it empty, and its
+        # new durations are then added. Once old attempts have dropped out, it has the whole
+        # histogram.
         if changed.recent:
             figures.recent = changed.recent
         else:
             figures.recent = figures.recent + changed.durations
         figures.reasons = changed.reasons
-        figures.blocks_ticks = changed.blocks_ticks
+        figures.blocks_ticks = changed.blocks_ticks  # whether a failed job holds up a schedule
         figures.failed_ids = changed.failed_ids
-    return Record(totals.queue, changes.pool, totals.tasks)
+    pool_info = changes.pool  # the pool's current state and running jobs
+    return Record(totals.queue, pool_info, totals.tasks)

@@ -199,6 +199,7 @@ def steps_of(entries: Entries, now: float) -> list[Step]:
     """Return the steps of a workflow that has ended, from its stored state `entries`. Returns an
     empty list if that state is damaged."""
     try:
+        # The history shows no results. `now` tells whether a sleep was still unfinished.
         rows = timeline(_without_results(entries), now).values()
     except UNREADABLE:
         return []
@@ -207,7 +208,7 @@ def steps_of(entries: Entries, now: float) -> list[Step]:
         state = row["state"]
         if state == "waiting":
             state = "unfinished"
-        children = row.get("count", 0)  # only a gather has child jobs
+        children = row.get("count", 0)  # only a "gather", a wait for child jobs, has a count
         steps.append(
             Step(row["kind"], row["name"], state, row["started"], row["seconds"], children)
         )

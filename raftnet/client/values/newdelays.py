@@ -11,8 +11,10 @@ class SinceEnqueue(float):
 
 def new_delay(delay: Delay) -> NewDelay:
     """Convert a delay to the protocol's NewDelay. Raises MalformedError if it is invalid or too
-    long."""
-    return NewDelay(
-        bounded_milliseconds(delay, "delay", "delay_ms_max"),
-        since_enqueue=isinstance(delay, SinceEnqueue),
-    )
+    long.
+
+    The delay counts from now. If it has the type SinceEnqueue, it counts from each message's
+    enqueue instead.
+    """
+    delay_ms = bounded_milliseconds(delay, "delay", "delay_ms_max")  # the argument, and its limit
+    return NewDelay(delay_ms, since_enqueue=isinstance(delay, SinceEnqueue))

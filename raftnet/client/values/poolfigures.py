@@ -26,7 +26,7 @@ FUNCTION = "(function)"
 FAILURES_MIN = 5  # a task counts as failing only after this many failures
 # How far `failing` looks back:
 WINDOW_S = 30  # once it has seen enough attempts
-_QUIET_S = 900  # for the newest attempts
+_LAST_ATTEMPT_AGE_S = 900  # for the newest attempts
 _HISTORY_S = 3600  # while it has seen too few attempts
 _LATE_S = 10  # a pool whose next write is overdue by more counts as silent
 
@@ -43,31 +43,34 @@ class Period(NamedTuple):
 def failing(periods: list[Period]) -> Period | None:
     """Judge whether a task is failing, from its counts of attempts in recent periods.
 
-    It is if more than half of its recent attempts have failed, and at least FAILURES_MIN. The
-    result is then the sum of those periods, with the age of the oldest. Otherwise it is None.
+    A task is failing if more than half of its recent attempts have failed, and there are at least
+    FAILURES_MIN failures. The result is then the sum of those periods, with the age of the oldest.
+    Otherwise the result is None.
 
     "Recent" usually means within WINDOW_S. But a task may run rarely, or its jobs may wait in a
     long backoff. So older periods count too, until there are enough attempts to judge.
     """
-    span_s = 0.0
+    oldest_age_s = 0.0
     attempts = 0
     failed = 0
     for period in sorted(periods):  # the newest first
         succeeded = attempts - failed
         have_all_succeeded = attempts > 0 and failed == 0
-        if have_all_succeeded or max(failed, succeeded) >= FAILURES_MIN:
-            window_s = WINDOW_S  # enough is known
+        # FAILURES_MIN successes are as much evidence as that many failures.
+        has_enough_evidence = max(failed, succeeded) >= FAILURES_MIN
+        if have_all_succeeded or has_enough_evidence:
+            window_s = WINDOW_S
         elif attempts:
             window_s = _HISTORY_S  # some failures, but too few attempts: look far back
         else:
-            window_s = _QUIET_S  # the newest period may be this old
+            window_s = _LAST_ATTEMPT_AGE_S  # nothing is counted yet: the newest may be this old
         if period.age_s > window_s:
             break
-        span_s = period.age_s
+        oldest_age_s = period.age_s
         attempts += period.attempts
         failed += period.failed
     if failed >= FAILURES_MIN and 2 * failed > attempts:
-        return Period(span_s, attempts, failed)
+        return Period(oldest_age_s, attempts, failed)
     return None
 
 
@@ -118,7 +121,11 @@ class TaskFigures:
 
     @property
     def reason(self) -> str:
-        """An example of the commonest reason among the latest failures, or ""."""
+        """The commonest reason for failure, or "" if there is none.
+
+        Only failures in the WINDOW_S seconds up to the newest one count. Variants of a text, such
+        as "no user 17" and "no user 42", are one *kind*, for which the newest text is returned.
+        """
         if not self.reasons:
             return ""
         newest_first = sorted(self.reasons)  # each is (age_s, count, text)
@@ -211,7 +218,8 @@ class Figures:
         """Return each pool once, with the queues and running jobs of all its records, sorted by
         name."""
         pools: dict[str, PoolInfo] = {}  # by id
-        # A pool gets the state of its first record: "exited" before "running" before "silent".
+        # There is one record for each pool and queue, and their states can differ. A pool gets the
+        # alphabetically first: "exited", then "running", then "silent" (its write is overdue).
         records = sorted(self.records, key=lambda record: (record.pool.state, record.queue))
         for record in records:
             if record.pool.id not in pools:
@@ -263,9 +271,9 @@ def _decode_pool(fields: dict[str, Any], queue: str, pool_id: str, age_s: float)
             task_id = _text(optional[0])
         job = ActiveJob(
             queue=queue,
-            id=_count(job_id),
+            id=_unsigned_int(job_id),
             task=_text(task),
-            attempt=_count(attempt),
+            attempt=_unsigned_int(attempt),
             seconds=round(_number(seconds) + age_s, 1),
             state=_text(job_state),
             task_id=task_id,
@@ -273,14 +281,14 @@ def _decode_pool(fields: dict[str, Any], queue: str, pool_id: str, age_s: float)
         running.append(job)
     busy = 0
     if running:
-        busy = _count(fields["busy"])
+        busy = _unsigned_int(fields["busy"])
 
     return PoolInfo(
         name=_text(fields["name"]),
         id=pool_id,
         queues=[queue],
-        processes=_count(fields["processes"]),
-        concurrency=_count(fields["concurrency"]),
+        processes=_unsigned_int(fields["processes"]),
+        concurrency=_unsigned_int(fields["concurrency"]),
         started=_number(fields["started"]),
         state=state,
         busy=busy,
@@ -291,30 +299,33 @@ def _decode_pool(fields: dict[str, Any], queue: str, pool_id: str, age_s: float)
 
 def _decode_task(fields: dict[str, Any], age_s: float) -> TaskFigures:
     """Return the figures in a task's JSON object. The key's `age_s` is added to every age."""
-    outcomes = {name: _count(fields["outcomes"].get(name, 0)) for name in OUTCOMES}
+    outcomes = {name: _unsigned_int(fields["outcomes"].get(name, 0)) for name in OUTCOMES}
     periods = [
-        Period(_number(age) + age_s, _count(attempts), _count(failed))
+        Period(_number(age) + age_s, _unsigned_int(attempts), _unsigned_int(failed))
         for age, attempts, failed in fields["periods"]
     ]
     reasons = [
-        (_number(age) + age_s, _count(count), _text(text)) for age, count, text in fields["reasons"]
+        (_number(age) + age_s, _unsigned_int(count), _text(text))
+        for age, count, text in fields["reasons"]
     ]
     return TaskFigures(
         outcomes=Counter(outcomes),
         total_s=_number(fields["total_s"]),
-        durations=_decode_histogram(fields["durations"]),
-        recent=_decode_histogram(fields["recent"]),
+        durations=_decode_histogram(fields["durations"]),  # of all attempts
+        recent=_decode_histogram(fields["recent"]),  # the durations of the recent attempts
         periods=periods,
         reasons=reasons,
-        blocks_ticks=bool(fields["blocks_ticks"]),
-        failed_ids=[_count(job_id) for job_id in fields.get("failed_ids", ())],
+        blocks_ticks=bool(fields["blocks_ticks"]),  # whether a failed job holds up a schedule
+        failed_ids=[_unsigned_int(job_id) for job_id in fields.get("failed_ids", ())],
     )
 
 
 def _decode_histogram(pairs: list[list[int]]) -> Counter[int]:
     """Return the counts in a list of [bucket, count]. A bucket beyond the last becomes the last."""
     last_bucket = len(EDGES_S) - 1
-    return Counter({min(_count(bucket), last_bucket): _count(count) for bucket, count in pairs})
+    return Counter(
+        {min(_unsigned_int(bucket), last_bucket): _unsigned_int(count) for bucket, count in pairs}
+    )
 
 
 def _number(value: float) -> float:
@@ -324,7 +335,7 @@ def _number(value: float) -> float:
     return +value  # the plus turns a bool into an int
 
 
-def _count(value: float) -> int:
+def _unsigned_int(value: float) -> int:
     return int(_number(value))
 
 

@@ -127,7 +127,8 @@ def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
             raise MalformedError(f"{name} must be true or false, not {shown(value)}")
         return setting, _FLAGS[value]
     if isinstance(value, str):
-        value = _parse_text(current_name, value)
+        value = _parse_text(current_name, value)  # turns a valid word or size into its number
+    # WORDS has {word: number} for each setting whose values are words, such as "overflow".
     if current_name in WORDS and value not in WORDS[current_name].values():
         choices = " or ".join(map(repr, WORDS[current_name]))
         raise MalformedError(f"{name} must be {choices}, not {shown(value)}")

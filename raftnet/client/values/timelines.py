@@ -82,12 +82,15 @@ def _row(key: str, entries: Entries, now: float) -> dict[str, Any]:
 
 
 def _gather_fields(entry: dict[str, Any]) -> dict[str, Any]:
-    """Return the number of a gather's children. If the gather is done, also return that state, the
-    numbers of done and failed children, and the first reasons."""
-    count = sum(int(calls) for _task, calls in entry["tasks"])  # [task, number of calls] pairs
+    """Return a gather's fields for the timeline: the `count` of its child jobs.
+
+    If the gather is done, also return that `state`, the `counts` of done and failed jobs, and as
+    `children` the reasons of the first FAILING_MAX failed ones.
+    """
+    count = sum(int(job_count) for _task, job_count in entry["tasks"])
     if "results" not in entry:  # the gather has not finished
         return {"count": count}
-    # Each is [state, reason]. A finished gather no longer stores its children's ids.
+    # A [state, reason] pair for each failed job. Its id is no longer stored, and so is not listed.
     failed = list(entry["failed"].values())
     return {
         "count": count,

@@ -14,9 +14,10 @@ FORMS = 'a non-negative number of seconds, a string such as "5m", or a timedelta
 def to_seconds(time: Time | datetime, what: str) -> float:
     """Convert a time argument to seconds. The caller checks the range.
 
-    `time` is a number of seconds, a string such as "5m", or a timedelta. `what` is the argument's
-    name. If that is "delay" or "delay_s", `time` may also be the datetime at which the delay ends,
-    with a time zone. Raises MalformedError for anything else.
+    `time` is a number of seconds of any numeric type, a string such as "5m", or a timedelta. False
+    counts as 0, but True is refused. `what` is the argument's name. If that is "delay" or
+    "delay_s", `time` may also be the datetime at which the delay ends, with a time zone. Raises
+    MalformedError for anything else.
     """
     if isinstance(time, (float, int)) and time is not True:  # wait_s=True does not mean 1 s
         return time
@@ -34,6 +35,6 @@ def to_seconds(time: Time | datetime, what: str) -> float:
                 ".astimezone() if it is local time"
             )
         return max(time.timestamp() - wall_clock(), 0.0)
-    if hasattr(time, "__float__") and time is not True:
+    if hasattr(time, "__float__") and time is not True:  # such as a Decimal or a Fraction
         return float(time)
     raise MalformedError(f"{what} must be {FORMS}, not {shown(time)}")

@@ -45,6 +45,7 @@ def failure_in(reason: bytes) -> bytes:
 def key_of(queue: bytes, failure: bytes) -> bytes:
     """Return the key that stores the traceback of this failure, or b"" if the queue's name is too
     long for such a key."""
+    # For example, b"mail" + b"/tracebacks/" + b"1a2b3c4d".
     key = b"%b%b%08x" % (queue, TRACEBACKS.folder_bytes, crc32(failure))
     if len(key) > KEY_BYTES_MAX:
         return b""
@@ -76,13 +77,15 @@ def candidates(queue: bytes, message: Inspected) -> list[Stored]:
 
 
 def stored_value(trace: str) -> bytes:
-    """Return a traceback as UTF-8 of at most BYTES_MAX. The last frame and the exception are cut
-    separately, so that a long exception text cannot displace the frames."""
+    """Return a traceback as UTF-8 of at most BYTES_MAX. Its end, from the last frame through the
+    exception's text, is shortened apart from the earlier frames. So a long exception text cannot
+    displace those."""
     data = trace.encode("utf-8", "backslashreplace")
     earlier_frames, frame_start, remainder = data.rpartition(b'  File "')
     room = max(BYTES_MAX - len(earlier_frames), _LAST_FRAME_BYTES)
-    last_frame = _without_middle(frame_start + remainder, room)
-    return _without_middle(earlier_frames, BYTES_MAX - len(last_frame)) + last_frame
+    frame_and_exception = _without_middle(frame_start + remainder, room)
+    earlier_frames = _without_middle(earlier_frames, BYTES_MAX - len(frame_and_exception))
+    return earlier_frames + frame_and_exception
 
 
 def _without_middle(data: bytes, bytes_max: int) -> bytes:
