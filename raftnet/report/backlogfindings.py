@@ -46,12 +46,15 @@ def old_facts(queue: OldQueue) -> str:
 
 
 def held_calls(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
-    """Report the queues that refuse enqueues, or soon will, and have rolled-back calls."""
+    """Report the queues that are nearly full and contain held calls. If a transaction was rolled
+    back, its held calls remain in the queue and use up room."""
     for queue in now.look.backlogs.crowded:
-        option = queue_option(queue.name) or "-q QUEUE"
+        select_queue = queue_option(queue.name) or "-q QUEUE"
+        # `queue.option` is the option that sets the limit, such as --max-bytes. The message of a
+        # held call contains the text HELD.folder, so `--find` selects it.
         advice = (
-            f"Raise the limit with `configure {option} {queue.option} N`, or `cancel` the "
-            f"rolled-back calls. `inspect {option} --state scheduled --find {HELD.folder}` "
+            f"Raise the limit with `configure {select_queue} {queue.option} N`, or `cancel` the "
+            f"rolled-back calls. `inspect {select_queue} --state scheduled --find {HELD.folder}` "
             "also lists committed calls with a delay, so check each with `inspect --id`"
         )
         yield Finding(
@@ -63,7 +66,8 @@ def held_calls(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
 
 
 def crowded_facts(queue: CrowdedQueue) -> str:
-    """Return the details of a `held_calls` finding, without the name of its queue."""
+    """Return the details of a `held_calls` finding about a nearly full queue, without its name.
+    `queue.option` names the size limit, such as --max-bytes."""
     return (
         f"{queue.percent} % of its {queue.option} is used, {queue.delayed:,} of "
         f"{counted(queue.messages, 'message')} are delayed, and it has calls whose database "

@@ -5,8 +5,8 @@ each of them. The numbers of rows and candidates are bounded, and nothing is wri
 from the leader's clock.
 
 `leader` is the leader's address. A function that returns `Steps` is a generator: it yields each
-request, and receives the reply. `caller` is the state of the client that runs it. A *held* call is
-a task that stays delayed until its database transaction commits.
+request, and receives the reply. `caller` is the state of the client that runs it. A *held call* is
+a job whose message stays delayed until the application's database transaction commits.
 """
 
 from typing import NamedTuple
@@ -76,14 +76,16 @@ def _queues_by_column(
     earlier reply of the leader. If that lists only some of the queues, the leader is asked again,
     to sort all of them by this column."""
     rows = statistics.queues
-    if len(rows) < (statistics.all_queues.get("queues") or 0):
-        # `fold_dead` leaves out the queues NAME.dead, whose messages are often the oldest.
+    queue_count = statistics.all_queues.get("queues") or 0
+    if len(rows) < queue_count:
+        # Dead letters are often the oldest messages, so the queues NAME.dead could fill this
+        # limited reply. `fold_dead` lists NAME in their place.
         scanned = yield from cluster.statistics(
             leader,
             ROWS_MAX,
             column,
             prefix=b"",
-            part=b"",
+            part=b"",  # a substring of the names; empty selects all
             has_ready=column == OLDEST_READY_MS,
             after=None,
             fold_dead=True,
@@ -117,24 +119,28 @@ def _old_queues(caller: CallerState, leader: str, statistics: Statistics) -> Ste
 
 
 def _old_candidates(rows: list[QueueStatistics], statistics: Statistics) -> list[QueueStatistics]:
-    """Return the rows with an old message, the most likely stalls first. A queue without a consumer
-    is left out if the leader reports it in a note, because that becomes a finding of its own."""
+    """Return the rows of the queues that have an old message. Those that are most likely stalled
+    come first.
+
+    Queues without a consumer are left out if the leader already reports them, because they get a
+    finding of their own. The leader reports such a queue by a *note* in its statistics."""
     notes = [note for note in notes_in(statistics) if note.kind == NoteKind.NO_CONSUMER]
     noted_queues = {note.queue for note in notes}
-    # `note.queues` counts all queues without a consumer, but only some of them get a note.
-    has_unnamed = any(note.queues > len(notes) for note in notes)
+    # `note.queues` counts all queues without a consumer, but only some of them get a note. If notes
+    # are missing, every queue without a consumer counts as reported.
+    are_notes_incomplete = any(note.queues > len(notes) for note in notes)
     candidates = []
     for row in rows:
         is_old = (row.oldest_ready_ms or 0) > 1000 * OLD_S
         if not is_old or row.paused or row.name.endswith(".dead"):
             continue
-        is_unattended = not row.leased and not row.waiting
-        if to_bytes(row.name) in noted_queues or (has_unnamed and is_unattended):
+        is_unattended = not row.leased and not row.waiting  # `waiting` counts consumers
+        if to_bytes(row.name) in noted_queues or (are_notes_incomplete and is_unattended):
             continue
         candidates.append(row)
     # Only the first candidates are checked, so put the probably harmless ones last. If consumers
     # wait although messages are ready, a limit holds the messages back. A queue without leases may
-    # be a dead-letter queue.
+    # be a dead-letter queue whose name does not end in ".dead".
     candidates.sort(key=lambda row: (bool(row.waiting), not row.leased))
     return candidates
 
@@ -158,10 +164,12 @@ def _is_exempt(caller: CallerState, leader: str, name: bytes, old_before_ms: int
         id=None,
         find=None,
         after=None,
-        preview=1,
+        preview=1,  # bytes of each body; the bodies are not needed
         requests_max=1,
     )
-    if not ready or ready[0].origin:  # only a dead letter has a queue of origin
+    # Exempt a queue that has been emptied meanwhile, or whose first message is a dead letter. Only
+    # a dead letter has an `origin`.
+    if not ready or ready[0].origin:
         return True
     if not has_group_limit:
         return False
@@ -182,14 +190,16 @@ def _is_exempt(caller: CallerState, leader: str, name: bytes, old_before_ms: int
         preview=1,
         requests_max=1,
     )
-    # The queue has stalled only if it has leases, and all of them are old.
-    return not leased or any(message.taken_ms >= old_before_ms for message in leased)
+    # The last sign of a stall is that consumers hold messages, and have not taken one for long.
+    is_stalled = bool(leased) and all(message.taken_ms < old_before_ms for message in leased)
+    return not is_stalled
 
 
 def _crowded_queues(
     caller: CallerState, leader: str, statistics: Statistics
 ) -> Steps[list[CrowdedQueue]]:
-    """Return the queues that are nearly full, mostly of delayed messages, and have held calls."""
+    """Return the queues that are nearly full, consist mostly of delayed messages, and contain at
+    least one held call."""
     if not statistics.all_queues.get("delayed"):
         return []
     rows = yield from _queues_by_column(leader, statistics, "delayed")
@@ -199,15 +209,16 @@ def _crowded_queues(
         name = to_bytes(row.name)
         try:
             description = yield from queues.describe(caller, name, leader)
-            crowded = _near_its_limit(name, description)
-            if crowded is None:
+            usage = _usage_if_near_limit(name, description)
+            if usage is None:
                 continue
-            # Each held call has a marker key under this prefix, so list at most one such key.
+            # Each held call has a marker key under this prefix. One key proves that there is such a
+            # call, so list only one.
             _, markers = yield keys.page(name + HELD.folder_bytes, b"", 1, leader)
         except (RefusedError, MalformedError):
             continue  # the queue has moved to another shard, or its name is too long for a key
         if markers:
-            crowded_queues.append(crowded)
+            crowded_queues.append(usage)
         if len(crowded_queues) == NAMED_MAX:
             break
     return crowded_queues
@@ -220,7 +231,7 @@ def _is_mostly_delayed(row: QueueStatistics) -> bool:
     return (row.delayed or 0) > others
 
 
-def _near_its_limit(name: bytes, description: Description) -> CrowdedQueue | None:
+def _usage_if_near_limit(name: bytes, description: Description) -> CrowdedQueue | None:
     """Return a queue's numbers if it is near its maximum length or size, or else None."""
     # `behind` counts the messages that wait for their turn in a group.
     count = description.ready + description.leased + description.delayed + description.behind

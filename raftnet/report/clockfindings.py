@@ -43,13 +43,17 @@ def _offsets_ms(now: ClusterView) -> dict[str, int]:
 
 def differing_clocks(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report the nodes whose clocks differ from those of most nodes. In a tie, the leader's clock
-    counts as right."""
+    counts as right.
+
+    Also report a node that refuses this client's access token as expired, although the leader
+    accepts it. That node's clock must be ahead."""
     offsets = _offsets_ms(now)
 
     def support(address: str) -> tuple[int, bool]:
         """Return how many clocks agree with this node's, and whether the node wins a tie."""
         agreeing = [ms for ms in offsets.values() if abs(ms - offsets[address]) <= TOLERANCE_MS]
-        return len(agreeing), address == now.contact  # the leader, if there is one
+        wins_tie = address == now.contact  # the leader, or without one the most advanced member
+        return len(agreeing), wins_tie
 
     reference = max(offsets, key=support, default="")  # the node whose clock counts as right
     for address, offset_ms in offsets.items():
@@ -58,14 +62,15 @@ def differing_clocks(now: ClusterView, before: ClusterView | None) -> Iterator[F
             side = "behind"
             if ahead_ms > 0:
                 side = "ahead of"
-            difference = duration(round(abs(ahead_ms), -3))  # in whole seconds
+            rounded_ms = round(abs(ahead_ms), -3)  # to a multiple of 1,000
+            difference = duration(rounded_ms)
             yield Finding(
                 "clock_differs",
                 f"the clock of {address} is {difference} {side} the clock of {reference}",
                 _ADVICE,
                 address=address,
             )
-    for address in now.look.found:
+    for address in now.look.found:  # every address that was asked
         # A node that refuses the token returns no statistics, so it is missing from `offsets`.
         if has_expired_on(address, now):
             yield Finding(
@@ -79,7 +84,7 @@ def differing_clocks(now: ClusterView, before: ClusterView | None) -> Iterator[F
 
 def expiring_tokens(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report the tokens in use that expire within a week, by the leader's clock if it is known."""
-    leader_offset_ms = None
+    leader_offset_ms = None  # the leader's wall clock minus this process's monotonic clock
     if now.leader:
         leader_offset_ms = _offsets_ms(now).get(now.leader.address)
 
@@ -95,6 +100,8 @@ def expiring_tokens(now: ClusterView, before: ClusterView | None) -> Iterator[Fi
             expires_in_ms = (row.get("expires_ms") or 0) - unix_ms
             if 0 < expires_in_ms <= statistics.EXPIRING_MS:
                 left_ms[name.decode(errors="replace")] = expires_in_ms
+                # A row's `count` is the number of all expiring tokens on that node. Several nodes
+                # may count the same token, so take the maximum and not the sum.
                 count = max(count, row.get("count") or 0, len(left_ms))
 
     more = ""

@@ -15,6 +15,7 @@ _MANUAL = 'See "Disk failures" in raftnet/docs/operations.md'
 def nodes_with(now: ClusterView, name: str) -> dict[str, int]:
     """Return each member's value of the statistic `name`, by address. Values of 0 are left out."""
     members = {status.address for status in now.nodes.values()}
+    # The poll has the statistics of every node that answered, even of one that is not a member.
     return {
         node.address: node.numbers[name]
         for node in now.look.statistics.values()
@@ -78,14 +79,8 @@ def damaged_files(now: ClusterView, before: ClusterView | None) -> Iterator[Find
 
 
 def _stuck_advice(now: ClusterView) -> str:
-    """Return the advice for a repair that finds no good copy of some messages."""
-    absent = [member.address for member in now.members if not now.runs(member)]
-    if absent:
-        first_step = f"Start {', '.join(absent)} {AS_BEFORE}. If that data is gone"
-    else:
-        first_step = (
-            "Check that the nodes can reach each other. If this persists for several minutes"
-        )
+    """Return the advice for a node whose repair finds no good copy of some messages. The text calls
+    that node "this node"."""
     most_advanced = max(
         now.nodes.values(), key=lambda status: (status.applied_index, status.last_index)
     )
@@ -93,7 +88,17 @@ def _stuck_advice(now: ClusterView) -> str:
         return (
             f"Check the network between this node and {most_advanced.address}, which has the data"
         )
+
+    # A restore may lose data, so advise it only if a harmless first step fails.
+    absent = [member.address for member in now.members if not now.runs(member)]
+    if absent:
+        # AS_BEFORE is "with its original command and data directory".
+        first_step_and_condition = f"Start {', '.join(absent)} {AS_BEFORE}. If that data is gone"
+    else:
+        first_step_and_condition = (
+            "Check that the nodes can reach each other. If this persists for several minutes"
+        )
     return (
-        f"{first_step}, stop all nodes, and restore a new cluster from the data directory of "
-        f"{most_advanced.address} with --restore DIR --accept-loss. {_MANUAL}"
+        f"{first_step_and_condition}, stop all nodes, and restore a new cluster from the data "
+        f"directory of {most_advanced.address} with --restore DIR --accept-loss. {_MANUAL}"
     )

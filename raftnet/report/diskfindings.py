@@ -63,17 +63,20 @@ def _low_disk_text(node: Statistics) -> str:
 
 
 def helpful_bytes(now: ClusterView) -> float | None:
-    """Return the least amount of data that is worth deleting to gain disk space, or None if no disk
-    lacks space. That amount is a small share of the free space that a short disk should have."""
-    # Collect the free space that each short disk should have.
-    wanted: list[float] = list(_snapshot_needs(now).values())
-    wanted += [_wanted_free_bytes(node) for node in nodes_low_on_disk(now).values()]
+    """Return how many bytes must be deleted at least to help a disk that is low on space. Return
+    None if no disk is low.
+
+    Each such disk gives a reference size. The result is a small share of the smallest of these."""
+    # Normally the reference is the free space that the disk should have.
+    reference_sizes: list[float] = list(_snapshot_needs(now).values())
+    reference_sizes += [_wanted_free_bytes(node) for node in nodes_low_on_disk(now).values()]
     for limits in now.look.limits.values():
+        # These two arguments keep `near_limits` from hiding the disk limit of any node.
         near = near_limits(limits, leads=True, is_disk_full=False)
-        # A disk that is nearly at its limit counts with the size of the node's own files.
-        wanted += [limit.used for limit in near if limit.name == DISK]
-    if wanted:
-        return _HELPFUL_SHARE * min(wanted)
+        # If a node's own files take nearly all of its space, their size is the reference.
+        reference_sizes += [limit.used for limit in near if limit.name == DISK]
+    if reference_sizes:
+        return _HELPFUL_SHARE * min(reference_sizes)
     if any(status.disk_full for status in now.look.answered.values()):
         return 0  # the full disk's size is not known
     return None

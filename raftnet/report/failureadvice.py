@@ -2,8 +2,8 @@
 only if the queue fails as a whole.
 
 *Figures* are the statistics that worker pools publish about their tasks. A task's `periods` count
-its attempts and failures, each for a few seconds. `failing(periods)` is None unless most recent
-attempts have failed. `option` is the command-line option that selects the queue.
+its attempts and failures, each for a few seconds. `failing(periods)` is None unless over half
+of the recent attempts have failed. `option` is the command-line option that selects the queue.
 """
 
 from raftnet.client.values.checks import to_bytes
@@ -51,8 +51,10 @@ def _fail_as_a_whole(tasks: list[TaskFigures]) -> bool:
 
 
 def _is_working(task: TaskFigures) -> bool:
-    """Return whether a task has run recently, and most of its latest attempts have not failed."""
+    """Return whether a task has run recently, and mostly succeeds."""
     if not task.periods or failing(task.periods):
         return False
-    latest = min(task.periods)  # periods are ordered by their age
-    return latest.age_s <= _RECENT_S and 2 * latest.failed < latest.attempts
+    # `failing` sums several periods, and needs a minimum of failures. So also check the newest
+    # period alone.
+    newest = min(task.periods)  # periods are ordered by their age
+    return newest.age_s <= _RECENT_S and 2 * newest.failed < newest.attempts

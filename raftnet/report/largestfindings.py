@@ -37,8 +37,9 @@ from raftnet.wire.text.limits import near_limits
 # To be reported, a user of memory needs both of these shares.
 _SHARE_OF_DATA = 0.1  # of the estimated size of all data
 _SHARE_OF_USED = 0.01  # of the memory in use
-_KEY_BYTES = 400  # the size of a key that is assumed for an older leader
-_KEYS = {  # by table: the finding's kind, its subject and its advice
+_SHARE_OF_LARGEST = 0.1  # a prefix is named if it has this share of the largest prefix's size
+_ASSUMED_BYTES_PER_KEY = 400  # for an older leader, which reports no sizes of keys
+_KEY_FINDINGS = {  # by table: the finding's kind, its subject and its advice
     RESULT_KEYS: (
         "largest_results",
         "the results of finished jobs",
@@ -65,7 +66,7 @@ _KEYS = {  # by table: the finding's kind, its subject and its advice
         ),
     ),
 }
-KEY_ADVICE = {kind: advice.replace("{}", "PREFIX") for kind, _, advice in _KEYS.values()}
+KEY_ADVICE = {kind: advice.replace("{}", "PREFIX") for kind, _, advice in _KEY_FINDINGS.values()}
 
 
 def key_count(told: Statistics) -> int:
@@ -81,51 +82,58 @@ def largest_queues(now: ClusterView, before: ClusterView | None) -> Iterator[Fin
     leader = now.look.statistics.get(now.server)  # `server` is the leader's address
     if leader is None:
         return
-    near = _near_limit_names(now)
+    nearly_reached_limits = _near_limit_names(now)
 
     # Estimate the memory of the keys and deduplication ids.
-    key_bytes = {}  # by table
+    bytes_by_table = {}
     for table in KEY_TABLES:
         total_row = leader.rows(table).get(b"", {})
-        key_bytes[table] = total_row.get("memory_bytes") or 0
-    all_key_bytes = sum(key_bytes.values()) or _KEY_BYTES * key_count(leader)
+        bytes_by_table[table] = total_row.get("memory_bytes") or 0
+    all_key_bytes = sum(bytes_by_table.values())
+    if not all_key_bytes:  # an older leader has no such tables
+        all_key_bytes = _ASSUMED_BYTES_PER_KEY * key_count(leader)
     most_ids = _ranked(leader, LARGEST, "dedup_ids")
     id_bytes = DEDUP_ID_BYTES * sum(count for count, _ in most_ids)
 
-    # Three resources may be short: the number of keys, memory, and disk space. Each sets a
-    # threshold in bytes, below which a user of it is not worth reporting. Keys use all three, so
-    # the lowest threshold applies to them.
+    # A shortage of keys, memory or disk space sets a threshold in bytes, below which a user is not
+    # worth reporting. Keys use all three resources, so the lowest threshold applies to them.
+    # Deduplication ids are reported separately, at the end.
     users: list[tuple[int, Iterator[Finding]]] = []  # (bytes used, findings)
     key_threshold = math.inf
-    if "keys_max" in near:
+    if "keys_max" in nearly_reached_limits:
         key_threshold = _SHARE_OF_DATA * all_key_bytes
-    are_ids_short = "dedup_ids_max" in near
+    are_ids_short = "dedup_ids_max" in nearly_reached_limits
 
     if any(findings.short_memory(now, before)):
         message_bytes = _message_bytes(leader)
+        # A user must be a notable share both of the data, and of the memory of at least one node.
         threshold = max(
             _SHARE_OF_DATA * (message_bytes + all_key_bytes + id_bytes),
             _SHARE_OF_USED * min(use.used for use in now.look.memory.values()),
         )
         key_threshold = min(key_threshold, threshold)
-        queue_bytes = message_bytes + key_bytes[PENDING_KEYS]  # with the keys of pending jobs
+        # The keys of pending jobs count towards the queues.
+        queue_bytes = message_bytes + bytes_by_table[PENDING_KEYS]
         if queue_bytes >= threshold:
             users.append((queue_bytes, _queues_finding(leader, "memory_bytes", "memory")))
         if id_bytes >= threshold:
             are_ids_short = True
 
-    helpful_bytes = diskfindings.helpful_bytes(now)
-    if helpful_bytes is not None:  # a disk is short of space
+    worth_deleting_bytes = diskfindings.helpful_bytes(now)
+    if worth_deleting_bytes is not None:  # a disk is short of space
+        # `held_bytes` is the size of all message bodies. Add what the messages use in memory.
         queue_bytes = (leader.all_queues.get("held_bytes") or 0) + _message_bytes(leader)
-        threshold = max(_SHARE_OF_DATA * (queue_bytes + all_key_bytes), helpful_bytes)
+        threshold = max(_SHARE_OF_DATA * (queue_bytes + all_key_bytes), worth_deleting_bytes)
         key_threshold = min(key_threshold, threshold)
         if queue_bytes >= threshold:
-            about_disk = _queues_finding(leader, "disk_bytes", "disk space", least=helpful_bytes)
+            about_disk = _queues_finding(
+                leader, "disk_bytes", "disk space", least=worth_deleting_bytes
+            )
             users.append((queue_bytes, about_disk))
 
-    for table in _KEYS:
-        if key_bytes[table] > key_threshold:
-            users.append((key_bytes[table], _keys_finding(leader, table)))
+    for table in _KEY_FINDINGS:  # the KEY_TABLES, except for the keys of pending jobs
+        if bytes_by_table[table] > key_threshold:
+            users.append((bytes_by_table[table], _keys_finding(leader, table)))
     for _, user_findings in sorted(users, key=lambda user: -user[0]):  # the largest first
         yield from user_findings
     if are_ids_short and most_ids:
@@ -136,6 +144,8 @@ def _near_limit_names(now: ClusterView) -> set[str]:
     """Return the names of the limits that any node has nearly reached."""
     names = set()
     for limits in now.look.limits.values():
+        # With other arguments, `near_limits` would hide a follower's cluster-wide limits, and a
+        # full disk.
         for limit in near_limits(limits, leads=True, is_disk_full=False):
             names.add(limit.name)
     return names
@@ -177,20 +187,20 @@ def _message_bytes(leader: Statistics) -> int:
 
 def _keys_finding(leader: Statistics, table: str) -> Iterator[Finding]:
     """Yield the finding about one table of keys, which names the table's largest prefixes."""
-    key_kind, subject, advice = _KEYS[table]
+    finding_kind, subject, advice = _KEY_FINDINGS[table]
     rows = leader.rows(table)
     sizes = {prefix: row.get("memory_bytes") or 0 for prefix, row in rows.items()}
     total = sizes.pop(b"")  # the row without a name has the table's total
     prefix_texts = []
     for prefix, size in sizes.items():
         # Leave out a prefix that is much smaller than the largest one.
-        if size >= _SHARE_OF_DATA * max(sizes.values()):
+        if size >= _SHARE_OF_LARGEST * max(sizes.values()):
             keys = counted(rows[prefix].get("keys") or 0, "key")
             prefix_texts.append(f"{shown_name(prefix)} ({readable_size(size)}, {keys})")
     named = ", ".join(prefix_texts)
-    largest_prefix = next(iter(sizes), None)
+    largest_prefix = next(iter(sizes), None)  # the leader sorts the rows by falling size
     yield Finding(
-        key_kind,
+        finding_kind,
         f"{subject} use about {readable_size(total)} of memory; the largest prefixes: {named}",
         advice.replace("{}", _prefix_argument(largest_prefix)),
         wrong=False,
@@ -212,7 +222,8 @@ def _queues_finding(
     leader: Statistics, column: str, resource: str, least: float = 0
 ) -> Iterator[Finding]:
     """Yield the finding about the queues that use the most of a resource, if any uses more than
-    `least` bytes. `column` has each queue's use, and `resource` is its name in the text."""
+    `least` bytes. `column` is the column with that use, and `resource` is the word for the user:
+    "memory" or "disk space"."""
     rows = leader.rows(LARGEST)
 
     def freed_by_purge(entry: tuple[int, bytes]) -> int:
@@ -221,6 +232,7 @@ def _queues_finding(
             return size - DEDUP_ID_BYTES * (rows[name].get("dedup_ids") or 0)
         return size
 
+    # The advice is to purge the first queue, so order the queues by what a purge would free.
     ranked = sorted(_ranked(leader, LARGEST, column, least), key=freed_by_purge, reverse=True)
     if ranked:
         queue_texts = []
@@ -228,7 +240,7 @@ def _queues_finding(
             messages = counted(rows[name].get("messages") or 0, "message")
             queue_texts.append(f"{shown_name(name)} (about {readable_size(size)}, {messages})")
         text = f"the queues that use the most {resource}: " + ", ".join(queue_texts)
-    else:  # an older leader does not rank its queues
+    else:  # the leader is too old to rank queues, or no ranked queue exceeds `least`
         ranked = _ranked(leader, QUEUES, "held_bytes", least)
         if not ranked:
             return
@@ -244,7 +256,7 @@ def _queues_finding(
         text,
         "Consume or purge the messages of the first queue. Show "
         f"it with `describe {_option(first_queue)}`",
-        wrong=False,
+        wrong=False,  # only a note, not a fault
     )
 
 

@@ -150,7 +150,8 @@ def shown(data: bytes, length_max: int = _TEXT_MAX) -> str:
 
 
 def shown_name(name: bytes, length_max: int = _TEXT_MAX) -> str:
-    """Return a name like `shown`, in quotes if it has a space."""
+    """Return a name for display: cut to `length_max` characters, with unprintable characters
+    escaped, and in quotes if it has a space."""
     text = shown(name, length_max)
     if " " in text:
         return f'"{text}"'

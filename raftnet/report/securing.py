@@ -28,30 +28,30 @@ class _Change(NamedTuple):
 
     kind: str  # the kind of its finding
     plain: int  # the value that its outdated callers have in the statistics' column `plain`
-    accepted: str  # what nodes accept between the rounds
-    way: str  # how an outdated caller connects
-    round_1: str  # a node's options after the first round
-    round_2: str  # a node's options after the second round
-    new_url: str  # the command that prints a URL for a caller
+    accepted_subject: str  # what nodes accept between the rounds
+    old_way: str  # how an outdated caller connects
+    round_1_options: str  # a node's options after the first round
+    round_2_options: str  # a node's options after the second round
+    url_command: str  # the command that prints a URL for a caller
 
 
 _TURNING_ON = _Change(
     kind="accepts_plain",
     plain=1,
-    accepted="connections without TLS and token are",
-    way="without TLS",
-    round_1="--secret FILE --insecure",
-    round_2="--secret FILE but without --insecure",
-    new_url="token create NAME --secret FILE",
+    accepted_subject="connections without TLS and token are",
+    old_way="without TLS",
+    round_1_options="--secret FILE --insecure",
+    round_2_options="--secret FILE but without --insecure",
+    url_command="token create NAME --secret FILE",
 )
 _NEW_SECRET = _Change(
     kind="accepts_old_secret",
     plain=0,
-    accepted="the old secret is",
-    way="with the old secret",
-    round_1="--secret NEW --secret OLD",
-    round_2="only --secret NEW",
-    new_url="token url NAME --secret NEW",
+    accepted_subject="the old secret is",
+    old_way="with the old secret",
+    round_1_options="--secret NEW --secret OLD",
+    round_2_options="only --secret NEW",
+    url_command="token url NAME --secret NEW",
 )
 
 
@@ -63,15 +63,17 @@ def with_secret(command: str, look: Look) -> str:
 
 
 def refusals(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
-    """Report nodes that refuse this client's credential, while others accept it."""
+    """Report each node that refuses this client's credential."""
     for address, answer in now.look.found.items():
+        # If a node finds the token expired although the leader accepts it, its clock is wrong.
+        # clockfindings.py reports that.
         if not isinstance(answer, Refusal) or has_expired_on(address, now):
             continue
         member = now.member_at(address)
         if member is None:
             state = "it is not a member"
             advice = "Check the node's address and its --secret"
-        elif now.runs(member) or now.leader is None:
+        elif now.runs(member) or now.leader is None:  # `runs`: the cluster still hears from it
             state = "the other members can reach it"
             if now.leader is None:  # only a leader knows whom it reaches
                 state = "it is a member"
@@ -110,12 +112,12 @@ def rounds(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
 
 
 def _next_step(
-    now: ClusterView, change: _Change, accepting: list[str], unsecured: list[str]
+    now: ClusterView, procedure: _Change, accepting: list[str], unsecured: list[str]
 ) -> Finding:
     """Return the finding that says how to continue a procedure. `accepting` has the addresses of
     the nodes that are between the rounds, and `unsecured` those of the nodes without a secret."""
-    text = f"{change.accepted} still accepted by {', '.join(accepting)}"
-    connected, disconnected = _callers(now, change)  # the outdated callers
+    text = f"{procedure.accepted_subject} still accepted by {', '.join(accepting)}"
+    connected, disconnected = _callers(now, procedure)  # the outdated callers
     # A node that is not in `accepting` has had either no restart or both. If it has had none, it
     # still connects to the other nodes in the old way.
     not_begun = []
@@ -125,31 +127,31 @@ def _next_step(
             not_begun.append(member.address)
     if not_begun:
         return Finding(
-            change.kind,
+            procedure.kind,
             f"{text}; the first round of restarts is not finished",
-            f"Restart {', '.join(not_begun)} with {change.round_1}, one node at a time",
+            f"Restart {', '.join(not_begun)} with {procedure.round_1_options}, one node at a time",
         )
     if connected:
-        text += f"; currently connected {change.way}: {_listed(connected)}"
+        text += f"; currently connected {procedure.old_way}: {_listed(connected)}"
     if disconnected:
-        text += f"; recently connected {change.way}: {_listed(disconnected)}"
+        text += f"; recently connected {procedure.old_way}: {_listed(disconnected)}"
     if not connected and not disconnected:
-        text += f"; no other client or node has connected {change.way} in the last hour"
+        text += f"; no other client or node has connected {procedure.old_way} in the last hour"
     if not now.look.has_credential:
         text += " (to include other clients on this host, run why again with --secret FILE)"
-    round_2 = f"restart the listed nodes one at a time with {change.round_2}"
+    round_2 = f"restart the listed nodes one at a time with {procedure.round_2_options}"
     if len(now.nodes) < len(now.members):
         advice = f"Check that the unreachable members have had their first restart. Then {round_2}"
     elif connected:
-        advice = f"Give each of these clients a new URL (`{change.new_url}`). Then {round_2}"
+        advice = f"Give each of these clients a new URL (`{procedure.url_command}`). Then {round_2}"
     elif disconnected:
         advice = f"If these clients have their new URLs, {round_2}"
     else:
         advice = f"You can start the second round: {round_2}"
-    return Finding(change.kind, text, advice)
+    return Finding(procedure.kind, text, advice)
 
 
-def _callers(now: ClusterView, change: _Change) -> tuple[list[str], list[str]]:
+def _callers(now: ClusterView, procedure: _Change) -> tuple[list[str], list[str]]:
     """Return two lists of outdated callers: those that are connected, and those that were connected
     recently. An entry of the second list also says how long ago that was."""
     members = {member.address for member in now.members}
@@ -159,11 +161,11 @@ def _callers(now: ClusterView, change: _Change) -> tuple[list[str], list[str]]:
         rows = {
             describe_name(name): row
             for name, row in statistics.rows(OUTDATED_CALLERS).items()
-            if row.get("plain") == change.plain  # 1: without TLS; 0: with the old secret
+            if row.get("plain") == procedure.plain  # 1: without TLS; 0: with the old secret
         }
         # If this client has no credential, it has no TLS, so the node lists it as outdated too. If
         # the node lists just one client connection, that must be this one, so leave it out.
-        if change.plain and not now.look.has_credential:
+        if procedure.plain and not now.look.has_credential:
             clients = [
                 name for name, row in rows.items() if row.get("connections") and name not in members
             ]

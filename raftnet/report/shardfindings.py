@@ -8,7 +8,8 @@ and its own copy of the map. A *parcel* holds the slots that are moving to anoth
 *sync* (`raftnet shards sync`) brings the maps and tokens of all shards up to date.
 
 A *look* has the answers of one poll of the nodes. `look.shard` is the number of the shard that was
-polled, and `look.store` the newest map. `now` is the cluster that a look shows.
+polled, and `look.store` the newest map. `now` is the polled cluster. Its class, ClusterView, is
+unrelated to a shard's view. A finding is `wrong` if it is a fault, and not only a note.
 """
 
 from collections.abc import Iterator
@@ -38,38 +39,40 @@ _DOWN = ("nobody_answers", "no_quorum", "quorum_lost", "shard_replaced")
 
 
 def view_of(now: ClusterView) -> View | None:
-    """Return the polled cluster's view. Return None if it has none, or if the cluster is not the
-    expected shard of the expected store."""
+    """Return the shard number and map that the polled cluster has reported. Return None if it
+    reported none, or if it is not the expected shard of the expected store."""
     view = now.look.views.get(now.cluster_id)
-    store = now.look.store
-    if view is None or store is None:
+    newest_map = now.look.store
+    if view is None or newest_map is None:
         return None
-    if view.number == now.look.shard and view.map.store_id == store.store_id:
+    if view.number == now.look.shard and view.map.store_id == newest_map.store_id:
         return view
     return None
 
 
 def retired(now: ClusterView) -> Finding | None:
-    """If the cluster is no longer part of its store, return the only finding to report about it.
-    Otherwise return None."""
+    """If the cluster has left its store, return the only finding to report about it. Otherwise
+    return None. A cluster leaves if it is lost, removed, or replaced by its backup."""
     view = view_of(now)
-    store = now.look.store
-    number = now.look.shard
-    if store is not None and number in store.lost and not now.look.answered:
+    newest_map = now.look.store
+    polled_number = now.look.shard
+    if newest_map is not None and polled_number in newest_map.lost and not now.look.answered:
         advice = "Replace its addresses in the server list by those of other shards"
-        if number in store.owners:  # the map still gives it slots
+        if polled_number in newest_map.owners:  # the map still gives it slots
             advice = (
                 "Its slots have no owner yet: "
-                f"run `raftnet shards remove {number} --accept-loss` again"
+                f"run `raftnet shards remove {polled_number} --accept-loss` again"
             )
         return Finding("shard_lost", "it was given up, so its nodes must not start again", advice)
-    if view is None or store is None:
+    if view is None or newest_map is None:
         return None
 
-    if view.number not in store.in_use():
-        is_lost = view.number in store.lost
-        # A removed shard is harmless if it knows that it has no slots left.
-        if not (view.map.slots_of(view.number) or view.is_restored or is_lost):
+    if view.number not in newest_map.in_use():
+        is_lost = view.number in newest_map.lost
+        claims_slots = view.map.slots_of(view.number)  # according to its own map
+        # A shard that was removed in the normal way is harmless. That excludes one that was
+        # restored from a backup.
+        if not claims_slots and not view.is_restored and not is_lost:
             return Finding(
                 "shard_removed",
                 "it was removed from the store but is still running",
@@ -84,14 +87,15 @@ def retired(now: ClusterView) -> Finding | None:
         # A shard that is restored from a backup gets a new cluster id. So if only this cluster's
         # own map still lists its id, the restored cluster has taken its place.
         id_in_own_map = view.map.shards[view.number - 1].cluster_id
-        id_in_newest_map = store.shards[view.number - 1].cluster_id
+        id_in_newest_map = newest_map.shards[view.number - 1].cluster_id
         is_replaced = now.cluster_id == id_in_own_map and now.cluster_id != id_in_newest_map
         if not is_replaced:
             return None
         fate = "replaced by its backup"
+    running_address = now.contact
     return Finding(
         "shard_given_up",
-        f"it was {fate}, but {now.contact} is still running and "
+        f"it was {fate}, but {running_address} is still running and "
         "claims names that now belong to another cluster",
         "Stop its nodes now, because "
         "clients with an old map may still use them, and remove them from server lists",
@@ -111,13 +115,16 @@ def own_state(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]
             f"Run `raftnet shards sync {leader.address}`",
         )
     elif view.parcel is not None:
-        age_ms = view.now_ms - view.parcel.packed_ms
-        if age_ms <= 1000 * PARCEL_S:
+        age_ms = view.now_ms - view.parcel.packed_ms  # both by the shard's own clock
+        if age_ms <= 1000 * PARCEL_S:  # a healthy move is over within this time
             return
+        slot_count = len(view.parcel.rows)  # a parcel has one row for each slot
         text = (
-            f"{len(view.parcel.rows)} of its slots have been on their way to shard "
+            f"{slot_count} of its slots have been on their way to shard "
             f"{view.parcel.target} for {age_ms // 1000} s, and their names are not served"
         )
+        # `note` is a free text in the leader's status. If the process that moves slots has failed,
+        # the text contains the label _MOVER, followed by that error.
         _, _, error = leader.note.partition(_MOVER)
         if error:
             text += f" (the mover's last error: {error})"
@@ -186,38 +193,43 @@ def token_ids(look: Look, endpoint: Endpoint, timeout_s: float, deadline: float)
 def unchecked(checked: list[Checked], newest: ShardMap) -> list[int]:
     """Return the numbers of the shards that `why` has yet to check.
 
-    A checked cluster may have left the store, for example because its backup has replaced it. Its
-    shard may then run at other addresses, so it counts as checked only if all of its addresses in
-    the newest map were asked."""
+    A checked cluster may have left the store, for example because its backup has replaced it. The
+    same shard number may then run at other addresses. Such a number counts as checked only if all
+    addresses that the newest map lists for it were asked."""
     done = set()
     for shard in checked:
         look = shard.look
-        is_retired = retired(ClusterView(look._replace(store=newest))) is not None
-        if not is_retired or set(newest.shards[look.shard - 1].addresses) <= look.found.keys():
+        departure_finding = retired(ClusterView(look._replace(store=newest)))
+        is_in_store = departure_finding is None
+        if is_in_store or set(newest.shards[look.shard - 1].addresses) <= look.found.keys():
             done.add(look.shard)
     return [number for number in newest.in_use() if number not in done]
 
 
 def of_store(checked: list[Checked], newest: ShardMap) -> list[Finding]:
-    """Return each shard's own findings and those about the store, the most urgent first."""
+    """Return each shard's own findings and those about the store, the most urgent first. `checked`
+    has a result for each polled shard, with its look, its findings and the ids of its tokens."""
     findings = []
     in_use = []
-    for shard in sorted(checked, key=lambda shard: shard.look.shard):
-        cluster = ClusterView(shard.look._replace(store=newest))
-        retirement = retired(cluster)
-        if retirement:
-            findings += of_shard(shard.look.shard, [retirement])
-        elif shard.look.shard in newest.in_use():
-            in_use.append((cluster, shard))
+    for result in sorted(checked, key=lambda result: result.look.shard):
+        cluster = ClusterView(result.look._replace(store=newest))
+        departure_finding = retired(cluster)  # None unless the cluster has left the store
+        if departure_finding:
+            # `of_shard` labels findings with the number of their shard.
+            findings += of_shard(result.look.shard, [departure_finding])
+        elif result.look.shard in newest.in_use():
+            in_use.append((cluster, result))
 
     views = [view_of(cluster) for cluster, _ in in_use]
     is_moving = any(view and view.parcel for view in views)
-    master = _master_tokens(in_use, newest)
-    for cluster, shard in in_use:
-        differences = list(_differences(cluster, shard.token_ids, newest, master, is_moving))
+    master_tokens = _master_tokens(in_use, newest)  # the copy that all shards should have
+    for cluster, result in in_use:
+        differences = list(
+            _differences(cluster, result.token_ids, newest, master_tokens, is_moving)
+        )
         # If a difference is a real problem, drop the shard's own finding that all is well.
         is_wrong = any(difference.wrong for difference in differences)
-        for finding in shard.findings:
+        for finding in result.findings:
             if not (is_wrong and finding.kind == "all_well"):
                 findings.append(finding)
         findings += of_shard(cluster.look.shard, differences)
@@ -246,15 +258,17 @@ class _Tokens(NamedTuple):
 
 
 def _master_tokens(shards: list[tuple[ClusterView, Checked]], newest: ShardMap) -> _Tokens | None:
-    """Return the master copy of the tokens. The store's first shard has it, which the maps express
-    as owning the pseudo-slot FIRST_SHARD. Return None if that shard has no leader, or if its own
-    map and the newest one disagree on which shard is the first."""
-    for cluster, shard in shards:
+    """Return the ids and the highest serial number of the access tokens in their master copy.
+    `shards` pairs each cluster with the result of its check.
+
+    The master copy is on the shard that owns the pseudo-slot FIRST_SHARD. Return None if that shard
+    has no leader, or if its own map and the newest one disagree on that owner."""
+    for cluster, result in shards:
         view = view_of(cluster)
         if cluster.leader is None or view is None:
             continue
         if view.owns(FIRST_SHARD) and view.number == newest.owner_of(FIRST_SHARD):
-            return _Tokens(view.token_serial, shard.token_ids)
+            return _Tokens(view.token_serial, result.token_ids)
     return None
 
 
@@ -277,7 +291,9 @@ def _differences(
     if not view.number and leader.cluster_id == listed.cluster_id:
         yield Finding("shard_needs_sync", "it has not joined the store yet", SYNC)
         return
-    if view_of(now) is None:
+    # Unlike the plain look-up above, `view_of` also checks the shard's number and the store's id.
+    is_other_cluster = view_of(now) is None
+    if is_other_cluster:
         yield Finding(
             "shard_replaced",
             f"{leader.address} belongs to a different cluster",
@@ -292,6 +308,7 @@ def _differences(
     actual = entry_of(leader)  # the cluster's current id and addresses
     if (listed.cluster_id, listed.addresses) != (actual.cluster_id, actual.addresses):
         outdated.append("addresses")
+    # `token_serial` is the highest serial number of this shard's tokens.
     if master is not None and _Tokens(view.token_serial, ids).differs_from(master):
         outdated.append("tokens")
     if outdated:

@@ -39,7 +39,7 @@ def slow_syncs(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
         if node.address not in unchecked:  # not a member, or already checked at another address
             continue
         unchecked.remove(node.address)
-        syncs = _slow_span(asked_address, now, before)
+        syncs = _syncs_if_too_slow(asked_address, now, before)
         if syncs is None:
             continue
         yield Finding(
@@ -48,12 +48,14 @@ def slow_syncs(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
             f"{syncs.total:,} syncs in the last {duration(syncs.span_ms)} took longer "
             f"than {SLOW_MS / 1000:g} s",
             _ADVICE,
-            wrong=False,
+            wrong=False,  # only a warning, because the cluster still works
             address=node.address,
         )
 
 
-def _slow_span(asked_address: str, now: ClusterView, before: ClusterView | None) -> _Syncs | None:
+def _syncs_if_too_slow(
+    asked_address: str, now: ClusterView, before: ClusterView | None
+) -> _Syncs | None:
     """Return a node's counts of syncs if too many of them were slow, or else None.
 
     With a baseline, only the syncs since then are checked. Without one, all syncs since the node's
@@ -61,12 +63,13 @@ def _slow_span(asked_address: str, now: ClusterView, before: ClusterView | None)
     current = now.look.statistics[asked_address]
     baseline = now.look.baselines.get(asked_address)
     syncs = _syncs_since(baseline, current)
-    quick = syncs.total - syncs.slow
-    if syncs.slow >= _SLOW_SYNCS_MIN and 100 * quick < QUICK_PERCENT_MIN * syncs.total:
+    slow_percent_max = 100 - QUICK_PERCENT_MIN
+    if syncs.slow >= _SLOW_SYNCS_MIN and 100 * syncs.slow > slow_percent_max * syncs.total:
         return syncs
     if baseline is None and before is not None and asked_address in before.look.statistics:
         syncs = _syncs_since(before.look.statistics[asked_address], current)
-        if 2 * syncs.slow > syncs.total:  # most of the syncs between the two looks
+        # The two polls are only a moment apart, so require that most of these syncs were slow.
+        if 2 * syncs.slow > syncs.total:
             return syncs
     return None
 
