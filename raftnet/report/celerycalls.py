@@ -14,7 +14,7 @@ from raftnet.report.queuefindings import shown
 
 _START = b'{"headers":{"task":"'
 _READ_BYTES = 32 * 1024  # Celery's two texts have 1,024 characters of up to 12 bytes each
-_UNKNOWN = "…"  # replaces arguments that are missing or cut off
+_ELLIPSIS = "…"  # replaces arguments that are missing or cut off
 
 # A header with a string, which may be cut anywhere, or with null, a boolean or a number.
 _HEADER = re.compile(
@@ -110,8 +110,10 @@ def _arguments(args: _Header, kwargs: _Header) -> str:
     keywords = _without_brackets(kwargs, [("{", "}")])
     if kwargs.text.startswith("{"):
         keywords = _as_keywords(keywords)
-    if positional.endswith(_UNKNOWN) and keywords == _UNKNOWN:
-        return positional  # one ellipsis is enough
+    # An ellipsis stands for text that the preview has cut off. If the cut is within `args`, then
+    # `kwargs` is missing too, and one ellipsis is enough for both.
+    if positional.endswith(_ELLIPSIS) and keywords == _ELLIPSIS:
+        return positional
     return ", ".join(part for part in (positional, keywords) if part)
 
 
@@ -121,16 +123,16 @@ def _without_brackets(header: _Header, brackets: list[tuple[str, str]]) -> str:
     The text is normally the repr of a tuple, list or dict. A producer may set any other text, which
     is returned unchanged. If the header was cut, the result ends in "…"."""
     if not header.text:
-        return _UNKNOWN
+        return _ELLIPSIS
     for opening, closing in brackets:
         if header.text[0] != opening:
             continue
         if header.is_cut:
-            return header.text[1:] + _UNKNOWN
+            return header.text[1:] + _ELLIPSIS
         if header.text[-1] == closing:
             return header.text[1:-1]
     if header.is_cut:
-        return header.text + _UNKNOWN
+        return header.text + _ELLIPSIS
     return header.text
 
 

@@ -40,8 +40,8 @@ def record_object(record: Record) -> Object:
 
 
 def step_rows(record: Record) -> list[Step]:
-    """Return a record's steps as dicts, with the same keys as the steps of a running workflow.
-    There the number of a step's child jobs is called `count`."""
+    """Convert a record's steps from named tuples to `Step` dicts, the form that the steps of a
+    running workflow have. The field `children`, a number of child jobs, becomes the key `count`."""
     rows = []
     for step in record.steps:
         row = step._asdict()
@@ -63,8 +63,8 @@ def period_text(period: Period | None, now: float) -> str:
 
 
 def searched_text(find: str) -> str:
-    """Return a text that tells the user what a search for `find` covers. It is the end of a
-    sentence about the search of a history."""
+    """Return a hint about the limits of a search for `find` in a history. The hint completes a
+    sentence that starts with "the search"."""
     text = (
         f"covers only the first {MESSAGE_BYTES} bytes of each message, the task's name and the "
         "start of the failure reason"
@@ -80,7 +80,8 @@ def _age(time: float, now: float) -> str:
 
 
 def as_bytes(text: str) -> bytes:
-    """Return the original bytes of a record's text, in which surrogates stand for invalid UTF-8."""
+    """Encode a record's text. The surrogates that stand for invalid UTF-8 become the original bytes
+    again. If the text has any other lone surrogate, all surrogates are written as escapes."""
     try:
         return text.encode("utf-8", "surrogateescape")
     except UnicodeEncodeError:

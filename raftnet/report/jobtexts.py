@@ -75,6 +75,8 @@ def status_text(message: Listed | None, now_ms: int, details: Details, now: floa
     """Return the state of a job, to complete a sentence that starts with "job 7". `message` is None
     if the job has left its queue. `now_ms` is the cluster's replicated time."""
     if message is None:
+        # The message and the stored state are read one after the other. If the state is "pending",
+        # the message has moved meanwhile, such as back from the dead-letter queue.
         return {
             "done": "is done",
             "failed": "has failed",
@@ -86,6 +88,8 @@ def status_text(message: Listed | None, now_ms: int, details: Details, now: floa
         return "is held: its database transaction is still open, or was rolled back"
     if details.unstarted:  # a worker could not start the job, and gave it back
         return details.unstarted.text
+    # `message.waiting` means that the worker released the message with a delay. A workflow does
+    # that when one of its steps has to wait.
     if message.waiting and details.steps:
         return waits_text([step for step in details.steps if step["state"] == "waiting"], now)
     return f"is pending: {JobProgress.of(message, now_ms).text}"

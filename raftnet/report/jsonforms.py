@@ -58,6 +58,7 @@ def printable(data: bytes) -> str:
     """Decode UTF-8, writing invalid bytes as \\xNN."""
     if len(data) <= _PIECE_BYTES:
         return data.decode("utf-8", "backslashreplace")
+    # Other threads cannot run during one call of the decoder, so decode large data in pieces.
     pieces = (data[at : at + _PIECE_BYTES] for at in range(0, len(data), _PIECE_BYTES))
     return "".join(codecs.iterdecode(pieces, "utf-8", "backslashreplace"))
 
@@ -84,7 +85,7 @@ def message_object(message: Message) -> Object:
 
 def leased_object(message: Leased) -> Object:
     """Convert a leased message."""
-    sent = message.sent
+    sent = message.sent  # when it was enqueued, in seconds since 1970
     if sent is not None:
         sent = round(sent, 3)
     return (
@@ -95,13 +96,14 @@ def leased_object(message: Leased) -> Object:
 
 
 def subscription_object(pair: tuple[str, str]) -> Object:
-    """Return a row of Client.subscriptions."""
+    """Convert a pair (topic, queue) from Client.subscriptions."""
     topic, queue = pair
     return text_object("topic", to_bytes(topic)) | text_object("queue", to_bytes(queue))
 
 
 def schedule_object(found: Schedule) -> Object:
-    """Return a row of Client.schedules."""
+    """Convert the schedule `found`. `next` and `last` are the times of its next and previous run,
+    in seconds since 1970, or None."""
     texts: Object = {}
     for field in ("queue", "name", "rule", "zone"):
         texts |= text_object(field, to_bytes(getattr(found, field)))
@@ -153,18 +155,18 @@ def description_object(name: str, found: Description) -> Object:
     """Convert a queue's counts and settings."""
     numbers = found._asdict()
     settings = numbers.pop("settings")
-    bound = None
-    if found.bound:  # the limit that is holding back ready messages
-        bound = describe_number(Bound, found.bound)
+    bound_name = None
+    if found.bound:  # an enum that says which kind of limit is holding back ready messages
+        bound_name = describe_number(Bound, found.bound)
     # `behind`, `groups`, `subscribers` and `bound` are plain attributes, which `_asdict` omits.
     return (
         {"queue": printable(to_bytes(name))}
         | numbers
         | {
-            "behind": found.behind,
+            "behind": found.behind,  # the messages that wait for their turn in a group
             "groups": found.groups,
             "subscribers": found.subscribers,
-            "bound": bound,
+            "bound": bound_name,
             "settings": settings_object(settings, name),
         }
     )
@@ -355,21 +357,21 @@ def outcome_object(outcome: Any) -> Object:
         return {"version": outcome.version} | text_object("value", outcome.value)
     if outcome is None:
         return {"absent": True}
-    if isinstance(outcome, bool):
+    if isinstance(outcome, bool):  # configure; a bool is also an int, so test it first
         return {"configured": outcome}
-    if isinstance(outcome, IdOutcomes):
+    if isinstance(outcome, IdOutcomes):  # cancel or promote: a word for each message id
         return {"outcomes": list(outcome.values())}
-    if isinstance(outcome, Purged):
+    if isinstance(outcome, Purged):  # purge; a subclass of int too
         return {"removed": int(outcome), "left": outcome.left}
-    if isinstance(outcome, int):
+    if isinstance(outcome, int):  # an operation on a key
         return {"version": outcome}
-    if isinstance(outcome, tuple):
+    if isinstance(outcome, tuple):  # an operation on leases, such as ack: a code for each lease
         return {"outcomes": [Outcome(code).name.lower() for code in outcome]}
-    if isinstance(outcome, Enqueued):
+    if isinstance(outcome, Enqueued):  # an enqueue with options, such as deduplication
         return {"ids": outcome, "duplicates": outcome.duplicates}
-    if outcome and isinstance(outcome[0], int):
+    if outcome and isinstance(outcome[0], int):  # any other enqueue: a plain list of ids
         return {"ids": outcome}
-    messages = []
+    messages = []  # the remaining operations return a list of messages
     for message in outcome:
         if isinstance(message, Leased):
             messages.append(leased_object(message))

@@ -72,7 +72,7 @@ class RollCall:
         self._earlier = earlier
         self._wanted: dict[str, None] = {}  # all addresses, in the order of the result
         self._answers: dict[str, Answer] = {}
-        self._in_flight: dict[str, float] = {}  # when each request was sent
+        self._in_flight_since: dict[str, float] = {}  # when each request was sent
         self._unreachable_since: dict[str, float] = {}  # when each node became known as unreachable
         self._slowest_s = 0.0  # the longest time that a node took for its first status
         self._replies: queue.SimpleQueue[_Reply] = queue.SimpleQueue()
@@ -81,31 +81,33 @@ class RollCall:
         """Ask the nodes, and return each one's answer by address. A request that is no longer
         waited for is not cancelled: its thread ends after its timeout."""
         self._wanted = dict.fromkeys(addresses)
-        asked_again_at = clock()
+        last_repeat_at = clock()
         while True:
             missing = [address for address in self._wanted if address not in self._answers]
             if not missing:
                 break
             self._send(missing)
             ends_at = max(map(self._deadline, missing))
-            # While waiting, ask the nodes that have answered again, at this time.
-            again_at = asked_again_at + max(_AGAIN_S, 2 * self._slowest_s)
-            wait_s = max(0.0, min(ends_at, again_at) - clock())
+            # During a long wait, the requests to the nodes with a status are repeated. On a slow
+            # network this happens less often.
+            next_repeat_at = last_repeat_at + max(_AGAIN_S, 2 * self._slowest_s)
+            wait_s = max(0.0, min(ends_at, next_repeat_at) - clock())
             try:
                 self._record(self._replies.get(timeout=wait_s))
             except queue.Empty:
                 if clock() >= ends_at:
                     break
-                if clock() >= again_at:
-                    asked_again_at = clock()
-                    self._send(self._statuses)
+                if clock() >= next_repeat_at:
+                    last_repeat_at = clock()
+                    answered_addresses = self._statuses_by_address.keys()
+                    self._send(answered_addresses)
         return {
             address: self._answers.get(address) or self._substitute_answer(address)
             for address in self._wanted
         }
 
     @property
-    def _statuses(self) -> dict[str, NodeStatus]:
+    def _statuses_by_address(self) -> dict[str, NodeStatus]:
         return {
             address: answer
             for address, answer in self._answers.items()
@@ -117,8 +119,11 @@ class RollCall:
         NODES_ASKED_AT_ONCE requests are in flight."""
         timeout_s = max(self._timeout_s, 2 * self._slowest_s)  # longer on a slow network
         for address in addresses:
-            if address not in self._in_flight and len(self._in_flight) < NODES_ASKED_AT_ONCE:
-                self._in_flight[address] = clock()
+            if (
+                address not in self._in_flight_since
+                and len(self._in_flight_since) < NODES_ASKED_AT_ONCE
+            ):
+                self._in_flight_since[address] = clock()
                 start_thread(
                     threading.Thread(
                         target=self._ask_in_thread,
@@ -138,11 +143,11 @@ class RollCall:
         self._replies.put(_Reply(address, answer, clock() - began))
 
     def _record(self, reply: _Reply) -> None:
-        """Record a reply, and add the further addresses that it names. An error text never replaces
-        a node's earlier answer."""
+        """Record a reply, and add the further addresses that it names. If a node is asked twice in
+        this roll call, an error text does not replace its first answer."""
         address, answer, took_s = reply
-        del self._in_flight[address]
-        if isinstance(answer, Exception):
+        del self._in_flight_since[address]
+        if isinstance(answer, Exception):  # `ask` has raised this in its thread
             raise answer
         if isinstance(answer, NodeStatus):
             if address not in self._answers:
@@ -151,7 +156,7 @@ class RollCall:
         else:
             self._answers.setdefault(address, answer)
         self._wanted |= dict.fromkeys(self._follow(answer))
-        # A node that was already known to be unreachable keeps its time.
+        # Note the current time only for the nodes that have just become known as unreachable.
         self._unreachable_since = {
             node: self._unreachable_since.get(node, clock()) for node in self._known_unreachable()
         }
@@ -160,7 +165,7 @@ class RollCall:
         """Return the addresses that are known to be unreachable, and so get only a short wait.
         There are none until some node has answered, because that wait depends on the network's
         speed."""
-        statuses = self._statuses
+        statuses = self._statuses_by_address
         if not statuses:
             return set()
         unreachable = {member.address for member in given_up(statuses.values())}
@@ -182,18 +187,19 @@ class RollCall:
 
     def _deadline(self, address: str) -> float:
         """Return when to stop waiting for a node; infinity if its own timeout decides."""
-        if address not in self._unreachable_since or address not in self._in_flight:
+        if address not in self._unreachable_since or address not in self._in_flight_since:
             return math.inf
         round_trip_ms = 0
-        for status in self._statuses.values():
+        for status in self._statuses_by_address.values():
             for member in status.members:
-                if member.address == address and member.rtt_ms != UNKNOWN_AGE:
+                is_measured = member.rtt_ms != UNKNOWN_AGE  # the marker for any unknown duration
+                if member.address == address and is_measured:
                     round_trip_ms = max(round_trip_ms, member.rtt_ms)
         # Wait briefly, but at least twice as long as the slowest node took to answer. A distant
         # node gets a few of its round trips on top.
         deadline = max(
             self._unreachable_since[address] + _BRIEF_S,
-            self._in_flight[address] + 2 * self._slowest_s,
+            self._in_flight_since[address] + 2 * self._slowest_s,
         )
         return deadline + _ROUND_TRIPS * round_trip_ms / 1000
 
@@ -202,7 +208,7 @@ class RollCall:
         or else a text that says why there is no status."""
         if address in self._earlier:
             return self._earlier[address]
-        waited_ms = 1000 * (clock() - self._in_flight[address])
+        waited_ms = 1000 * (clock() - self._in_flight_since[address])
         return CutShort(
             f"{address}: timed out after {waited_ms:,.0f} ms, and the leader cannot "
             f"reach it either (`status {address}` waits longer)"

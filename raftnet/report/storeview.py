@@ -34,7 +34,8 @@ def has_view(status: NodeStatus) -> bool:
 
 
 def with_views(look: Look, endpoint: Endpoint, timeout_s: float, deadline: float) -> Look:
-    """Return the look with the view of each cluster, from its leader or most advanced node."""
+    """Return the look with the view of each cluster, from its leader or most advanced node. Each
+    request gets `timeout_s`, or longer if its node is far away, but ends at the time `deadline`."""
 
     def ask(address: str) -> View | None:
         try:
@@ -43,7 +44,7 @@ def with_views(look: Look, endpoint: Endpoint, timeout_s: float, deadline: float
             )
             return read_view(reply)
         except RaftnetError:
-            return None  # other findings say why
+            return None  # `why` reports a failing node from its status
 
     def preference(address: str) -> tuple[bool, int]:
         status = answered[address]
@@ -52,7 +53,7 @@ def with_views(look: Look, endpoint: Endpoint, timeout_s: float, deadline: float
     answered = look.answered
     best = {}  # the address to ask, by cluster id
     for address in sorted(answered, key=preference):  # a better node replaces an earlier one
-        if has_view(answered[address]):
+        if has_view(answered[address]):  # not if it has no cluster yet, or is too old
             best[answered[address].cluster_id] = address
     if not best:
         return look._replace(views={})
@@ -77,26 +78,29 @@ def merged(newest: ShardMap | None, views: Iterable[View]) -> ShardMap | None:
 
 def split(look: Look) -> list[Look]:
     """Split a look into one for each shard in the server list, in the order of that list. If the
-    list has no shard, the result is a single look with all answers. Addresses that belong to no
-    shard go to the first shard that answers."""
+    list has no shard, the result is a single look with all answers.
+
+    Addresses that belong to no shard go to the first listed shard that is running. Here a shard is
+    *running* if it has reported a view."""
     store = merged(look.store, look.views.values())
     if store is None:
         return [look]
-    # Both dicts map cluster ids to shard numbers. `running` has only the shards that gave a view.
+    # Both `running` and `numbers` map cluster ids to shard numbers.
     running = {
         cluster_id: view.number
         for cluster_id, view in look.views.items()
         if view.number and view.map.store_id == store.store_id
     }
     numbers = {shard.cluster_id: number for number, shard in enumerate(store.shards, 1)}
-    numbers |= running
+    numbers |= running  # a restored shard has a new id, which the map may lack
     cluster_of = _clusters(look.answered, store, numbers, running)
     # The cluster ids of the server list, in its order and without repeats.
     listed = dict.fromkeys(cluster_of[address] for address in look.servers if address in cluster_of)
     if not listed:
+        # The list may name a lost shard. If so, the look is labelled with that shard's number.
         return [_as_lost_shard(look, store)]
 
-    # The first listed cluster that runs, or else the first listed one.
+    # The first listed cluster that is running, or else the first listed one.
     first = min(listed, key=lambda cluster_id: cluster_id not in running)
     shard_looks = []
     for cluster_id in listed:
@@ -126,45 +130,50 @@ def _as_lost_shard(look: Look, store: ShardMap) -> Look:
 def _clusters(
     answered: dict[str, NodeStatus],
     store: ShardMap,
-    numbers: dict[bytes, int],
-    running: dict[bytes, int],
+    number_by_id: dict[bytes, int],
+    running_number_by_id: dict[bytes, int],
 ) -> dict[str, bytes]:
-    """Return the cluster id of the shard that each address belongs to, starting from the addresses
-    in the map. `numbers` has the number of every shard by cluster id, and `running` that of each
-    shard that gave a view."""
-    running_id_of = {number: cluster_id for cluster_id, number in running.items()}
+    """Return, by address, the cluster id of the shard that the address belongs to.
+
+    `number_by_id` maps the cluster id of every shard to the shard's number. `running_number_by_id`
+    has only the shards that have reported a view."""
+    running_id_of = {number: cluster_id for cluster_id, number in running_number_by_id.items()}
     cluster_of: dict[str, bytes] = {}
     for number in store.in_use():
         shard = store.shards[number - 1]
         cluster_id = shard.cluster_id
-        if cluster_id not in running:  # the shard may have been restored, with a new cluster id
+        # The shard may have been restored from a backup, which gives it a new cluster id.
+        if cluster_id not in running_number_by_id:
             cluster_id = running_id_of.get(number, cluster_id)
         cluster_of |= dict.fromkeys(shard.addresses, cluster_id)
 
-    # The addresses that a node lists, such as its members, override the map.
+    # The addresses that a shard's node lists, such as its members, override the map.
     for address, status in answered.items():
-        if status.cluster_id in numbers:
+        if status.cluster_id in number_by_id:
             cluster_of |= dict.fromkeys(named_by(status), status.cluster_id)
-        elif address in cluster_of:  # another cluster has taken a shard's address
+        elif address in cluster_of:
+            # A foreign cluster answers at a shard's address. Its other nodes go into the same
+            # shard's look, unless they already belong to a shard.
             for member in named_by(status):
                 cluster_of.setdefault(member, cluster_of[address])
 
     # A node's own answer overrides both.
     for address, status in answered.items():
-        if status.cluster_id in numbers:
+        if status.cluster_id in number_by_id:
             cluster_of[address] = status.cluster_id
     return cluster_of
 
 
 def _only(look: Look, addresses: set[str]) -> Look:
-    """Return the look with only the answers of these addresses."""
+    """Return the look with only the answers of these addresses. `answered` is computed from
+    `found`, so it needs no filter."""
 
     def kept(by_address: dict[str, _Value]) -> dict[str, _Value]:
         return {address: value for address, value in by_address.items() if address in addresses}
 
     return look._replace(
         found=kept(look.found),
-        said=kept(look.said),
+        said=kept(look.said),  # what each node without a cluster is waiting for
         memory=kept(look.memory),
         limits=kept(look.limits),
         statistics=kept(look.statistics),

@@ -7,7 +7,8 @@ _TASK = re.compile(rb'\s{0,99}\{\s{0,99}"task"\s{0,99}:\s{0,99}("(?:[^"\\]|\\.){
 
 
 def task_object(body: bytes) -> dict[str, str]:
-    """Return the field `task` if a body, or its preview, starts with the name of a task."""
+    """Return {"task": NAME} if a body, or its preview, starts with the name of a task. Otherwise
+    return {}."""
     match = _TASK.match(body)
     if match is None:
         return {}
@@ -17,4 +18,5 @@ def task_object(body: bytes) -> dict[str, str]:
         return {}
     if not name:
         return {}
+    # JSON can contain lone surrogates, which UTF-8 cannot. Replace them by escapes.
     return {"task": name.encode(errors="backslashreplace").decode()}

@@ -38,7 +38,7 @@ from raftnet.report.storedcalls import CALL_BYTES, stored_call
 from raftnet.wire.listings import Listed
 from raftnet.wire.reservedkeys import JobKeys
 
-_NAMED_MAX = 5  # the most failures that are reported
+_FAILURES_MAX = 5  # the most failures that are reported
 _PREFETCHED = 100  # leased messages to list in each queue, beyond the number of running jobs
 _PAGES_MAX = 5  # requests for the leased messages of one queue
 _LOOKUPS_MAX = 20  # requests for single messages that these listings have missed
@@ -123,7 +123,7 @@ def _leased(queue: str, limit: int, id: int | None = None) -> Steps[list[Listed]
             id=id,
             find=None,
             after=None,
-            preview=CALL_BYTES,
+            preview=CALL_BYTES,  # enough bytes for most jobs' task name and arguments
             requests_max=_PAGES_MAX,
         )
         return list(page)
@@ -176,19 +176,20 @@ class Failure(NamedTuple):
     @property
     def facts(self) -> str:
         """A sentence that says how many attempts have failed, and their most common reason."""
-        span_s, attempts, failed = self.period
+        oldest_age_s, attempts, failed = self.period  # the sum of the recent periods
+        span_s = max(oldest_age_s, WINDOW_S)  # `failing` always looks back at least this far
         text = (
             f"{failed:,} of {attempts:,} attempts failed in the last "
-            f"{duration(1000 * round(max(span_s, WINDOW_S)))}, most often with "
+            f"{duration(1000 * round(span_s))}, most often with "
             f'"{shown(to_bytes(self.figures.reason), length_max=255)}"'
         )
-        if self.figures.blocks_ticks:
+        if self.figures.blocks_ticks:  # a tick is one due time of a schedule
             text += "; the later ticks of a schedule wait for a failing job"
         return text
 
 
 def failures(figures: Figures | None) -> list[Failure]:
-    """Return the failing tasks, those with the most failed attempts first.
+    """Return up to _FAILURES_MAX failing tasks, those with the most failed attempts first.
 
     If most attempts of a whole queue fail, one failure for the queue replaces those of its tasks.
     The exception is a queue with just one failing task whose name is known, since that name says
@@ -199,37 +200,38 @@ def failures(figures: Figures | None) -> list[Failure]:
     by_queue: dict[bytes, list[Failure]] = {}
     for (queue_name, task_name), task in figures.tasks().items():
         queue = to_bytes(queue_name)
-        period = failing(task.periods)
-        # That a task's failed job holds up a schedule is reported only while the task is failing.
-        task.blocks_ticks = bool(task.blocks_ticks and period)
+        failing_sum = failing(task.periods)  # None unless the task is failing
+        # `blocks_ticks` says that a failed job holds up the later runs of a schedule. Keep the flag
+        # only if the task is failing.
+        task.blocks_ticks = bool(task.blocks_ticks and failing_sum)
         queue_totals.setdefault(queue, TaskFigures()).add(task)
-        if period:
-            by_queue.setdefault(queue, []).append(Failure(queue, task_name, period, task))
+        if failing_sum:
+            by_queue.setdefault(queue, []).append(Failure(queue, task_name, failing_sum, task))
 
     for queue, total in queue_totals.items():
         failed_tasks = by_queue.get(queue, [])
         # FUNCTION and UNKNOWN are placeholders for a task without a name.
         if len(failed_tasks) == 1 and failed_tasks[0].task not in (FUNCTION, UNKNOWN):
             continue
-        period = failing(total.periods)
-        if period:
-            by_queue[queue] = [Failure(queue, task="", period=period, figures=total)]
+        failing_sum = failing(total.periods)
+        if failing_sum:
+            by_queue[queue] = [Failure(queue, task="", period=failing_sum, figures=total)]
 
     worst: list[Failure] = []
     for queue_failures in by_queue.values():
         worst += queue_failures
     worst.sort(key=lambda failure: (-failure.period.failed, failure.queue, failure.task))
-    return worst[:_NAMED_MAX]
+    return worst[:_FAILURES_MAX]
 
 
 def failing_jobs(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
-    """Yield a finding of `why` for each failing task or queue of the polled cluster `now`. None is
-    marked as `wrong`, because the cluster itself works."""
+    """Yield a finding of `why` for each task or queue whose jobs are failing. `now` is the polled
+    cluster, and `before`, an earlier poll, is not needed here."""
     figures = now.look.figures or Figures()
     for failure in failures(figures):
         yield Finding(
             FAILING,
             f"{failure.subject()} is failing: {failure.facts}",
             failure_advice(figures, failure.queue),
-            wrong=False,
+            wrong=False,  # only a note, because the cluster itself works
         )

@@ -28,7 +28,8 @@ _MEANINGS = {
 
 
 def description_rows(name: str, found: Description, readable: bool = False) -> list[Row]:
-    """Return rows for a queue's counts and settings; if `readable`, with units."""
+    """Return rows for the counts and settings in a queue's description, `found`. If `readable`,
+    they have units."""
     numbers = found._asdict()
     settings = numbers.pop("settings")
     numbers["configured"] = _yes_or_no(found.configured)
@@ -38,13 +39,15 @@ def description_rows(name: str, found: Description, readable: bool = False) -> l
     if readable:
         return [
             *counts,
-            *_added_rows(found, readable=True),
+            *_feature_rows(found, readable=True),
             *setting_rows(settings, name, readable=True),
         ]
+    # Scripts do not get the settings of features that the queue does not use. The rows about
+    # groups, subscribers and limits are optional too, and come last.
     return [
         *counts,
         *setting_rows(settings_for_scripts(settings), name),
-        *_added_rows(found, readable=False),
+        *_feature_rows(found, readable=False),
     ]
 
 
@@ -54,16 +57,19 @@ def _yes_or_no(value: int) -> str:
     return "no"
 
 
-def _added_rows(description: Description, readable: bool) -> list[Row]:
-    """Return the rows about groups, subscribers and `bound`, the limit that is holding back ready
-    messages. People also get an explanation of each number. Scripts get these rows only if the
-    queue uses the feature."""
+def _feature_rows(description: Description, readable: bool) -> list[Row]:
+    """Return the rows about a queue's groups and subscribers, and about any limit that is holding
+    back its ready messages.
+
+    Scripts get the rows about groups and subscribers only if the queue has some. People always get
+    them, with explanations."""
     rows: list[Row] = []
     if readable or description.groups:
+        # `behind` counts the messages that wait for their turn in a group.
         rows += [("behind", str(description.behind)), ("groups", str(description.groups))]
     if readable or description.subscribers:
         rows.append(("subscribers", str(description.subscribers)))
-    if description.bound:
+    if description.bound:  # the kind of limit, which is shown as the name of its option
         rows.append(("bound", bound_option(description.bound)))
     if not readable:
         return rows
@@ -85,9 +91,10 @@ def bound_option(bound: int) -> str:
 
 
 def settings_for_scripts(settings: dict[int, int | bytes]) -> dict[int, int | bytes]:
-    """Return the settings without those of groups, limits and pausing that have their defaults.
-    Otherwise a script that runs `grep leased` on the rows of any queue would also find max-leased.
-    These settings are GROUP_LIMIT and all with higher numbers."""
+    """Return the settings that scripts get. The settings for groups, limits and pausing are left
+    out while they have their default values. Otherwise `grep leased` on the rows of any queue would
+    also find max-leased."""
+    # The settings for groups, limits and pausing have the numbers from GROUP_LIMIT upwards.
     return {
         setting: value
         for setting, value in settings.items()
