@@ -31,12 +31,12 @@ def _has_reasons(column: str) -> bool:
 COUNTED = tuple(
     column for column in EVENT_COLUMNS if column != "redriven" and not _has_reasons(column)
 )
-_KNOWN_MAX = 10_000  # the most queues that are remembered although they are no longer named
+_REMEMBERED_MAX = 10_000  # the most queues that are remembered although they are no longer named
 _Numbers = tuple[int, ...]  # counters, in the order of COUNTED
 _ZEROS: _Numbers = (0,) * len(COUNTED)
 
 
-class _Known(NamedTuple):
+class _LastNamed(NamedTuple):
     """A queue's counters at the last scrape that named it."""
 
     raw: _Numbers  # as the node reported them
@@ -49,10 +49,12 @@ class Rising:
 
     def __init__(self) -> None:
         self._source: Source | None = None  # the source of the previous scrape's counters
-        self._scrape = 0  # the number of the latest scrape
-        self._known: dict[str, _Known] = {}
-        self._named_all_queues = False  # the previous scrape left no queue for the rest
+        self._scrape_number = 0  # the number of the latest scrape
+        self._last_named: dict[str, _LastNamed] = {}  # by queue name
+        self._previous_named_all = False  # the previous scrape left no queue for the rest
         self._totals = _ZEROS  # the sums of all queues at the previous scrape
+        # The counters of the rest, after the offset. They may fall briefly, because a node gathers
+        # its sums a little before the counters of single queues.
         self._rest = _ZEROS
         self._rest_shown = _ZEROS  # the highest values that `_rest` has had
 
@@ -69,15 +71,15 @@ class Rising:
         self._source = source
         # `leader_changes` is 1 on a node that has seen no leader but itself.
         needs_no_offset = source == WHOLE_HISTORY or leader.numbers.get("leader_changes", 0) <= 1
-        self._scrape += 1
+        self._scrape_number += 1
 
         shown: dict[str, _Numbers] = {}
         named_events = _ZEROS  # the new events of named queues, which the rest must not count
         for name, queue in queues.items():
             raw = tuple([getattr(queue, column) or 0 for column in COUNTED])
-            previous = self._known.get(name)
+            previous = self._last_named.get(name)
             if previous is None:
-                if is_same_source and self._named_all_queues:  # the queue is new
+                if is_same_source and self._previous_named_all:  # the queue is new
                     offset = _ZEROS
                     named_events = _sum(named_events, raw)
                 elif needs_no_offset:
@@ -86,33 +88,36 @@ class Rising:
                     offset = raw
             else:
                 change = _difference(raw, previous.raw)
-                was_named_last_time = previous.scrape == self._scrape - 1
-                # A counter has fallen if the node had forgotten the queue in the meantime.
+                was_named_last_time = previous.scrape == self._scrape_number - 1
+                # The change is a number of events only if no counter has fallen. Counters fall if
+                # the node forgets a queue, and then counts it from 0 again.
                 if is_same_source and was_named_last_time and all(map(ge, raw, previous.raw)):
                     offset = previous.offset
                     named_events = _sum(named_events, change)
                 else:  # continue from the values that were shown last
                     offset = _sum(previous.offset, change)
-            self._known[name] = _Known(raw, offset, self._scrape)
+            self._last_named[name] = _LastNamed(raw, offset, self._scrape_number)
             shown[name] = _difference(raw, offset)
 
         # The rest gets the new events of all queues, minus those of the named queues.
         totals = tuple([sums.get(column) or 0 for column in COUNTED])
         if is_same_source:
-            totals = tuple(map(max, totals, self._totals))  # the node may be a moment behind
+            # Another node of the same source may lag a little, so do not let the totals fall.
+            totals = tuple(map(max, totals, self._totals))
             all_events = _difference(totals, self._totals)
             self._rest = _sum(self._rest, _difference(all_events, named_events))
-        elif self._scrape == 1 and needs_no_offset:  # the first scrape can show raw values
+        elif self._scrape_number == 1 and needs_no_offset:  # the first scrape can show raw values
+            named_totals = _ZEROS
             for counters in shown.values():
-                named_events = _sum(named_events, counters)
-            self._rest = _difference(totals, named_events)
+                named_totals = _sum(named_totals, counters)
+            self._rest = _difference(totals, named_totals)
         self._totals = totals
         # The sums are gathered a little before the queues, so the rest may seem to fall.
         self._rest_shown = tuple(map(max, self._rest_shown, self._rest))
 
-        self._named_all_queues = (sums.get("queues") or 0) <= len(queues)
-        if len(self._known) > len(queues) + _KNOWN_MAX:
-            self._known = {name: self._known[name] for name in queues}
+        self._previous_named_all = (sums.get("queues") or 0) <= len(queues)
+        if len(self._last_named) > len(queues) + _REMEMBERED_MAX:
+            self._last_named = {name: self._last_named[name] for name in queues}
         return shown, self._rest_shown
 
 

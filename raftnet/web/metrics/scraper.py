@@ -30,8 +30,10 @@ class Scraper:
     def __init__(self, observer: Observer, requests: Mapping[tuple[str, int], int]) -> None:
         self._observer = observer
         self._requests = requests
-        self._fullest = Rising()  # for scrapes that name the fullest queues
-        self._all = Rising()  # for scrapes that name all queues
+        # A Rising remembers the counters of earlier scrapes, so that they never jump or fall.
+        # Scrapes that name the fullest queues have one, and scrapes that name all queues another.
+        self._counters_of_fullest = Rising()
+        self._counters_of_all = Rising()
         self._all_queues_lock = asyncio.Lock()  # one scrape of all queues at a time
 
     async def text(self, with_all_queues: bool) -> Iterator[str]:
@@ -39,26 +41,31 @@ class Scraper:
         queue is labelled by name, and not only the fullest ones."""
         report = await self._observer.look()
         leader = report.leader  # the leader's statistics
-        queues = report.queues  # the counters of the fullest queues, and the sums of all
+        scan = report.queues  # `scan.queues` has the fullest queues, `scan.sums` the totals
         rows: list[tuple[str, QueueStatistics]] = []
-        if leader is not None and queues is not None:
+        if leader is not None and scan is not None:
             if with_all_queues:
                 async with self._all_queues_lock:
                     named = await self._observer.every_queue(leader)
-                    rows = await asyncio.to_thread(_rows, self._all, leader, named, queues.sums)
+                    rows = await asyncio.to_thread(
+                        _rows, self._counters_of_all, leader, named, scan.sums
+                    )
             else:
-                rows = _rows(self._fullest, leader, queues.queues, queues.sums)
-        # `told` has the statistics by the address that was asked, and a node may have two of those.
-        nodes = {statistics.address: statistics for statistics in report.told.values()}
+                rows = _rows(self._counters_of_fullest, leader, scan.queues, scan.sums)
+        # A node may have been asked at two addresses, so keep one reply for each node.
+        all_statistics = report.told.values()
+        nodes = {statistics.address: statistics for statistics in all_statistics}
+        cluster = report.view
         scrape = Scrape(
             nodes=list(nodes.values()),
             queues=rows,
             requests=self._requests,
-            clusters=len(report.view.clusters),
-            view=view_of(report.view),
+            clusters=len(cluster.clusters),
+            view=view_of(cluster),  # its shard number and map, or None
         )
-        if report.look.figures:
-            scrape.records = report.look.figures.records
+        task_statistics = report.look.figures  # published by worker pools
+        if task_statistics:
+            scrape.records = task_statistics.records
         return _pieces(scrape)
 
 
@@ -70,10 +77,13 @@ def _rows(
 ) -> list[tuple[str, QueueStatistics]]:
     """Return the label and the numbers of each named queue, followed by a row for the rest unless
     there is nothing in it. `sums` has the sums of all queues."""
-    replies = {name: queue for name, queue in named.items() if is_celery_replies(to_bytes(name))}
-    named = {name: queue for name, queue in named.items() if name not in replies}
-    sums = sums_without(sums, replies.values())
-    # Replace the leader's raw counters by ones that never jump or fall.
+    reply_queues = {
+        name: queue for name, queue in named.items() if is_celery_replies(to_bytes(name))
+    }
+    named = {name: queue for name, queue in named.items() if name not in reply_queues}
+    sums = sums_without(sums, reply_queues.values())
+    # `take` records this scrape, and replaces the leader's raw counters by ones that never jump or
+    # fall. Each result is a tuple, with a value for each column name in COUNTED.
     counters, rest_counters = rising.take(leader, named, sums)
 
     rows = []

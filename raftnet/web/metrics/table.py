@@ -35,9 +35,10 @@ from raftnet.wire.statistics import (
     Statistics,
 )
 
-_MS = 1_000
-_US = 1_000_000
+_MS_PER_S = 1_000
+_US_PER_S = 1_000_000
 _REFUSED = "refused_"
+_ANY_VALUE: tuple[str, ...] = ()  # for a label whose values are not fixed
 
 
 @dataclass(slots=True)
@@ -70,11 +71,13 @@ def _task(
     text: str,
     **labels: tuple[str, ...],
 ) -> Metric:
-    """Define a metric about tasks. `samples` returns the samples of one pool's record."""
+    """Define a metric about tasks. A `Record` has the statistics that one worker pool has published
+    for one queue, and `samples` converts it. `labels` gives any further labels with their
+    values."""
     return Metric(
         f"raftnet_task_{name}",
         kind,
-        {"queue": (), "task": (), "pool": (), **labels},
+        {"queue": _ANY_VALUE, "task": _ANY_VALUE, "pool": _ANY_VALUE, **labels},
         text,
         lambda scrape: chain.from_iterable(map(samples, scrape.records)),
     )
@@ -91,26 +94,27 @@ def _queue(
 
     A dict gives each queue several samples, which the additional label `label` tells apart. For
     example, {"nack": "returned_nack"} shows the column `returned_nack` with reason="nack"."""
-    labels: dict[str, tuple[str, ...]] = {"queue": ()}
+    allowed_values: dict[str, tuple[str, ...]] = {"queue": _ANY_VALUE}  # by label name
+    # Map the text that follows a sample's queue label, such as `,reason="nack"`, to its column.
     if isinstance(columns, str):
-        column_by_suffix = {"": columns}
+        column_by_label_text = {"": columns}
     else:
-        labels[label] = tuple(columns)
-        column_by_suffix = {
+        allowed_values[label] = tuple(columns)
+        column_by_label_text = {
             f",{pairs(**{label: value})}": column for value, column in columns.items()
         }
 
     def samples(scrape: Scrape) -> Iterator[Sample]:
-        for label_suffix, column in column_by_suffix.items():
+        for extra_label_text, column in column_by_label_text.items():
             in_ms = column.endswith("_ms")
-            for queue_label, queue in scrape.queues:
+            for queue_label_text, queue in scrape.queues:
                 number = getattr(queue, column)
                 if number is not None:
                     if in_ms:
-                        number /= _MS
-                    yield queue_label + label_suffix, number
+                        number /= _MS_PER_S
+                    yield queue_label_text + extra_label_text, number
 
-    return Metric(f"raftnet_queue_{name}", kind, labels, text, samples)
+    return Metric(f"raftnet_queue_{name}", kind, allowed_values, text, samples)
 
 
 def _by_reason(event: str, *reasons: str) -> dict[str, str]:
@@ -130,7 +134,7 @@ def _node(name: str, kind: str, number: str, text: str) -> Metric:
             if value is not None:
                 yield pairs(node=node.address), value
 
-    return Metric(f"raftnet_{name}", kind, {"node": ()}, text, samples)
+    return Metric(f"raftnet_{name}", kind, {"node": _ANY_VALUE}, text, samples)
 
 
 def _schedule_late(scrape: Scrape) -> Iterator[Sample]:
@@ -139,7 +143,7 @@ def _schedule_late(scrape: Scrape) -> Iterator[Sample]:
     for node in scrape.nodes:
         numbers = node.numbers
         if numbers.get("is_leader") and "schedule_late_ms" in numbers:
-            yield pairs(node=node.address), numbers["schedule_late_ms"] / _MS
+            yield pairs(node=node.address), numbers["schedule_late_ms"] / _MS_PER_S
 
 
 def _peer(name: str, number: Callable[[PeerStatistics], Number | None], text: str) -> Metric:
@@ -152,7 +156,9 @@ def _peer(name: str, number: Callable[[PeerStatistics], Number | None], text: st
                 if value is not None:
                     yield pairs(node=node.address, peer=peer.address), value
 
-    return Metric(f"raftnet_raft_peer_{name}", GAUGE, {"node": (), "peer": ()}, text, samples)
+    return Metric(
+        f"raftnet_raft_peer_{name}", GAUGE, {"node": _ANY_VALUE, "peer": _ANY_VALUE}, text, samples
+    )
 
 
 def _duration(name: str, row: bytes, text: str) -> Metric:
@@ -163,15 +169,18 @@ def _duration(name: str, row: bytes, text: str) -> Metric:
             numbers = node.rows(DURATIONS).get(row)
             if numbers is not None:
                 counts = [numbers.get(f"up_to_{edge}_ms") or 0 for edge in EDGES_MS]
+                observation_count = numbers.get("count") or 0
                 buckets = Buckets(
-                    edges=[edge / _MS for edge in EDGES_MS],
+                    edges=[edge / _MS_PER_S for edge in EDGES_MS],
                     counts=counts,
-                    total=(numbers.get("total_us") or 0) / _US,
-                    times=numbers.get("count") or 0,
+                    total=(numbers.get("total_us") or 0) / _US_PER_S,
+                    times=observation_count,
                 )
                 yield pairs(node=node.address), buckets
 
-    return Metric(f"raftnet_{name}_duration_seconds", HISTOGRAM, {"node": ()}, text, samples)
+    return Metric(
+        f"raftnet_{name}_duration_seconds", HISTOGRAM, {"node": _ANY_VALUE}, text, samples
+    )
 
 
 def _memory(name: str, field: str, text: str) -> Metric:
@@ -183,7 +192,7 @@ def _memory(name: str, field: str, text: str) -> Metric:
             if use is not None:
                 yield pairs(node=node.address), int(getattr(use, field))
 
-    return Metric(f"raftnet_memory_{name}", GAUGE, {"node": ()}, text, samples)
+    return Metric(f"raftnet_memory_{name}", GAUGE, {"node": _ANY_VALUE}, text, samples)
 
 
 def _limit(field: str, text: str) -> Metric:
@@ -194,7 +203,9 @@ def _limit(field: str, text: str) -> Metric:
             for limit in node.limits:
                 yield pairs(node=node.address, limit=limit.name), getattr(limit, field)
 
-    return Metric(f"raftnet_limit_{field}", GAUGE, {"node": (), "limit": ()}, text, samples)
+    return Metric(
+        f"raftnet_limit_{field}", GAUGE, {"node": _ANY_VALUE, "limit": _ANY_VALUE}, text, samples
+    )
 
 
 def _requests(scrape: Scrape) -> Iterator[Sample]:
@@ -210,11 +221,12 @@ def _requests(scrape: Scrape) -> Iterator[Sample]:
 
 
 def _connections(scrape: Scrape) -> Iterator[Sample]:
+    """Yield each node's numbers of open connections from clients and from peers."""
     for node in scrape.nodes:
-        for kind in ("client", "peer"):
-            count = node.numbers.get(f"{kind}_connections")
+        for caller_type in ("client", "peer"):
+            count = node.numbers.get(f"{caller_type}_connections")
             if count is not None:
-                yield pairs(node=node.address, kind=kind), count
+                yield pairs(node=node.address, kind=caller_type), count
 
 
 def _shard(name: str, number: Callable[[View], Number], text: str) -> Metric:
@@ -225,13 +237,13 @@ def _shard(name: str, number: Callable[[View], Number], text: str) -> Metric:
         if scrape.view is not None:
             yield pairs(shard=str(scrape.view.number)), number(scrape.view)
 
-    return Metric(f"raftnet_shard_{name}", GAUGE, {"shard": ()}, text, samples)
+    return Metric(f"raftnet_shard_{name}", GAUGE, {"shard": _ANY_VALUE}, text, samples)
 
 
 def _round_trip_s(peer: PeerStatistics) -> Number | None:
     if peer.rtt_ms is None:
         return None
-    return peer.rtt_ms / _MS
+    return peer.rtt_ms / _MS_PER_S
 
 
 def _move_age_s(view: View) -> Number:
@@ -239,7 +251,7 @@ def _move_age_s(view: View) -> Number:
     `view.parcel` describes the data that it has packed for the move."""
     if not view.parcel:
         return 0
-    return (view.now_ms - view.parcel.packed_ms) / _MS
+    return (view.now_ms - view.parcel.packed_ms) / _MS_PER_S
 
 
 # --- metrics of this process
