@@ -39,7 +39,7 @@ class Asking:
         client.keep_connections()
         self._contacts: dict[str, Contact] = {}  # by address
         self.views: dict[bytes, View] = {}  # each cluster's latest view, by cluster id
-        shardmap.set_guard(client, self.guard)
+        shardmap.set_guard(client, self.guard)  # a request fails as soon as its node is silent
 
     def _contact(self, address: str) -> Contact:
         if address not in self._contacts:
@@ -64,9 +64,9 @@ class Asking:
 
         This also fills `self.views`. A cluster's view is read once. If the cluster is a shard, its
         view is read again whenever its leader answers."""
-        # A node's future is completed when a leader reports it as unreachable. That shortens the
-        # wait for the node.
-        is_given_up: dict[str, asyncio.Future[None]] = defaultdict(asyncio.Future)
+        # One future for each address. It is completed when a leader reports that node as
+        # unreachable, which shortens the wait for the node.
+        unreachable_signals: dict[str, asyncio.Future[None]] = defaultdict(asyncio.Future)
 
         def begin(addresses: list[str]) -> None:
             for address in addresses:
@@ -75,7 +75,8 @@ class Asking:
                     group.create_task(ask(address))
 
         async def ask(address: str) -> None:
-            answer = await self._contact(address).status(is_given_up[address])
+            answer = await self._contact(address).status(unreachable_signals[address])
+            # The view needs a second request. `has_view` says whether this node supports it.
             if isinstance(answer, NodeStatus) and storeview.has_view(answer):
                 is_leader = answer.role == "leader"
                 view = self.views.get(answer.cluster_id)
@@ -88,20 +89,22 @@ class Asking:
             if isinstance(answer, NodeStatus):
                 heard(address)
                 begin(named_by(answer))
-                for member in given_up(found.values()):
-                    if not is_given_up[member.address].done():
-                        is_given_up[member.address].set_result(None)
+                for member in given_up(found.values()):  # those that a leader cannot reach
+                    if not unreachable_signals[member.address].done():
+                        unreachable_signals[member.address].set_result(None)
 
         async with asyncio.TaskGroup() as group:
             begin(wanted)
 
     async def statistics(self, address: str, queues: int = 0, **page: Any) -> Statistics | str:
-        """Return a node's statistics with up to `queues` queues, or a text that says why there are
-        none. `page` has further arguments for Client.statistics."""
-        if queues:  # the node has to scan all of its queues
+        """Return a node's statistics with up to `queues` queues. If the request fails, return the
+        error's text. `page` has the arguments of Client.statistics that select and sort the
+        queues."""
+        if queues:  # to return a page of its queues, the node has to scan all of them
             limit_s = _PAGE_S
         else:
-            limit_s = 2 * self.limit_s(address)  # `guard` notices a silent node sooner
+            # The limit can be generous, because the request fails earlier if the node is silent.
+            limit_s = 2 * self.limit_s(address)
         try:
             async with asyncio.timeout(limit_s):
                 statistics: Statistics = await self._client.statistics(address, queues, **page)
@@ -121,14 +124,16 @@ class Asking:
             return None
 
     async def reason(self, address: str) -> str:
-        """Return a text that says what a node without a cluster is waiting for. The node states
-        that reason when it refuses a read, so send it any read. If that succeeds, it has just begun
-        to serve."""
+        """Return a text that says what a node is waiting for, if the node has not yet founded or
+        joined a cluster.
+
+        The node states that reason when it refuses a read, so send an arbitrary read. If the read
+        succeeds, the text says that the node has just become ready."""
         try:
             await ask_node(
                 self._client.endpoint.only(address),
                 Kind.READ,
-                why.ANY_READ,
+                why.ANY_READ,  # the read that the command `why` sends for this purpose
                 Kind.READ_REPLY,
                 self.limit_s(address),
             )

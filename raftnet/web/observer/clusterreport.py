@@ -17,7 +17,8 @@
 Unknown values are null.
 
 A *look* has the nodes' answers to one poll, and a *finding* is one statement of the command `why`
-about them. A finding is `wrong` if it is a problem, and not only a note.
+about them. A finding is `wrong` if it is a problem, and not only a note. A report's `view` is the
+cluster that the look shows, with its leader and members.
 """
 
 from functools import cached_property
@@ -43,8 +44,7 @@ class Moment(NamedTuple):
 
 class ClusterReport:
     """The state of the cluster. `earlier` is a look from at least a second before, if there is one.
-    Only a comparison with it can tell stuck work from work in progress. `told` has each node's
-    statistics and `answered` the time of its last answer, both by the address that was asked."""
+    Only a comparison with it can tell stuck work from work in progress."""
 
     def __init__(
         self,
@@ -55,12 +55,14 @@ class ClusterReport:
         queues: Counters | None,
         answered: dict[str, float],
     ) -> None:
-        self.moment = moment
+        self.moment = moment  # the time of the poll
         self.look = look
-        self.told = told
-        self.queues = queues  # as the leader counts them
+        self.told = told  # each node's statistics, by the address that was asked
+        # The leader's counters of the fullest queues, and their sums over all queues. None if there
+        # is no leader, or it has not delivered them.
+        self.queues = queues
         self._earlier = earlier
-        self._answered = answered
+        self._last_answer_at = answered  # when each node last answered this process, by address
 
     def time_of(self, at: float) -> float:
         """Convert a recent time of clocks.clock to seconds since 1970."""
@@ -73,12 +75,14 @@ class ClusterReport:
 
     @property
     def leader(self) -> Statistics | None:
-        """Return the statistics of the leader that has a quorum, or None if there are none."""
-        leader = self.view.leader
+        """Return the leader's statistics. Return None if no leader has a quorum, or if the leader
+        did not return its statistics."""
+        leader = self.view.leader  # its status; None unless it has a quorum
         if leader is None:
             return None
         for address, statistics in self.told.items():
-            if self.look.answered[address].node_id == leader.node_id:
+            status = self.look.answered[address]
+            if status.node_id == leader.node_id:
                 return statistics
         return None
 
@@ -86,31 +90,34 @@ class ClusterReport:
     def findings(self) -> list[Finding]:
         """Return the findings of `why`. `has_run` tells it that some node has answered before, so
         that it does not advise creating a new cluster."""
-        return why.explain(self.look, self._earlier, has_run=bool(self._answered))
+        return why.explain(self.look, self._earlier, has_run=bool(self._last_answer_at))
 
     @property
     def is_sure(self) -> bool:
-        """Return whether the findings are final. They are not if they report a problem and there is
-        no earlier look, because work in progress then looks the same as stuck work."""
+        """Return whether the findings are final, so that no second poll is needed. A second poll
+        serves only to tell stuck work from work in progress."""
         return (
-            self._earlier is not None
-            or not self.look.answered
-            or not any(finding.wrong for finding in self.findings)
+            self._earlier is not None  # this already is the second poll
+            or not self.look.answered  # no node has answered, so there is no work to compare
+            or not any(finding.wrong for finding in self.findings)  # nothing seems stuck
         )
 
     @cached_property
     def confirmed_findings(self) -> list[Finding]:
-        """Return the findings that are certain. Without an earlier look, that excludes those about
-        stuck work, because the work may be in progress."""
-        if self.is_sure:
+        """Return the findings that are certain. Findings about stuck work are left out until an
+        earlier look confirms them, because the work may be in progress."""
+        if self.is_sure:  # there is an earlier look, or nothing to confirm
             return self.findings
+        has_run = bool(self._last_answer_at)  # the cluster exists, because a node has once answered
         # Pass an empty look as the earlier one: compared with that, everything has made progress.
-        return why.explain(self.look, Look(servers=[], found={}), has_run=bool(self._answered))
+        return why.explain(self.look, Look(servers=[], found={}), has_run=has_run)
 
     @cached_property
     def status(self) -> Object:
         """Return the report as a JSON object, without the queues."""
-        status = status_object(self.look.found, self.view.split_text)
+        answers = self.look.found  # each node's status or error text, by address
+        error = self.view.split_text  # None unless the servers belong to different clusters
+        status = status_object(answers, error)
         members = {}  # by node id
         next_indexes = {}  # by node id
         leader = self.view.leader
@@ -133,20 +140,20 @@ class ClusterReport:
     def _next_indexes(self, last_index: int) -> dict[str, int]:
         """Return the index of the log entry that the leader sends to each peer next, by node id.
         `last_index` is the end of the leader's log according to its status."""
-        statistics = self.leader
-        if statistics is None:
+        leader_statistics = self.leader
+        if leader_statistics is None:
             return {}
         # The statistics were fetched after the status, so they may include newer entries. Cap each
         # index, so that the two agree.
         return {
             f"{peer.node_id:016x}": min(peer.next_index, last_index + 1)
-            for peer in statistics.peers
-            if peer.next_index
+            for peer in leader_statistics.peers
+            if peer.next_index  # None if the leader does not know it
         }
 
     def _own_fields(self, address: str) -> Object:
         """Return the fields of a node that come from its own answers."""
-        answered_at = self._answered.get(address)
+        answered_at = self._last_answer_at.get(address)
         if answered_at is not None:
             answered_at = round(answered_at, 3)
         numbers: Object = {}

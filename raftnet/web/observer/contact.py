@@ -56,15 +56,18 @@ class Contact:
         return clock() >= self._waiting_since + self.limit_s
 
     async def status(self, is_given_up: asyncio.Future[None]) -> NodeStatus | str:
-        """Return the node's status, or why there is none. The caller completes `is_given_up` if a
-        leader reports the node as unreachable, which shortens the wait."""
+        """Return the node's status, or a text that says why there is none.
+
+        `is_given_up` is a signal: the caller completes this future if a leader reports the node as
+        unreachable. That shortens the wait."""
         if self._is_silent:  # do not pile up requests on a node that does not answer
             request = self._shared_request()
         else:
             request = self._new_request()
-        deadline = clock() + self._left_s()
+        deadline = clock() + self._status_wait_s()
         await _wait_for_either(request, is_given_up, deadline - clock())
         if not request.done() and is_given_up.done():
+            # Wait only briefly now. If earlier answers were slow, allow a few such round trips.
             brief_s = max(_BRIEF_S, self._limit_by_distance_s)
             await asyncio.wait([request], timeout=min(brief_s, deadline - clock()))
         if request.done():
@@ -72,9 +75,9 @@ class Contact:
             if isinstance(answer, NodeStatus):
                 return answer
             return str(answer)
-        if is_given_up.done():
+        if is_given_up.done():  # the wait was cut short, so the text names no time limit
             return f"{self._address}: no reply"
-        return str(self._no_reply())
+        return str(self._timeout_error())
 
     async def guard(self, reply: Awaitable[bytes]) -> bytes:
         """Wait for the reply to another request, as long as the node is alive. While the reply is
@@ -87,15 +90,16 @@ class Contact:
                 await asyncio.wait([task], timeout=quiet_s)
             while not task.done():
                 probe = self._shared_request()
-                await _wait_for_either(task, probe, self._left_s())
+                await _wait_for_either(task, probe, self._status_wait_s())
                 if task.done():
                     break
                 if probe.done():
                     answer = probe.result()
                 else:
-                    answer = self._no_reply()
+                    answer = self._timeout_error()
                 if isinstance(answer, NoAnswerError):
                     # Raise a copy, because other callers share the probe and its error.
+                    # `known=True` tells the caller that the request has changed nothing.
                     raise NoAnswerError(str(answer), known=True)
                 await asyncio.wait([task], timeout=quiet_s)
             body = task.result()
@@ -105,13 +109,13 @@ class Contact:
         finally:
             task.cancel()
 
-    def _left_s(self) -> float:
+    def _status_wait_s(self) -> float:
         """Return how long a caller may wait for a STATUS: until the node counts as silent, but at
         least briefly."""
         until_silent_s = min(self.limit_s, self._waiting_since + self.limit_s - clock())
         return max(until_silent_s, min(_BRIEF_S, self.limit_s))
 
-    def _no_reply(self) -> NoAnswerError:
+    def _timeout_error(self) -> NoAnswerError:
         """Return the error for a silent node. `known=True` says that the request changed
         nothing."""
         return NoAnswerError(f"{self._address}: no reply within {self.limit_s:.2g} s", known=True)
@@ -137,7 +141,7 @@ class Contact:
             async with asyncio.timeout(self.limit_s + _LATE_S):
                 status: NodeStatus = await self._client.status(self._address)
         except TimeoutError:
-            return self._no_reply()
+            return self._timeout_error()
         except RaftnetError as error:
             # A prompt error, such as a refused connection, delays no caller. So the node need not
             # count as silent.

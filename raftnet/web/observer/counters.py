@@ -146,11 +146,11 @@ class RateWindow:
         self.latest = counters
 
     def rates(self, name: str) -> Rates | None:
-        """Return a queue's average rates up to the latest scan, from the oldest sample that knows
-        the queue. Return None if there is no such sample yet."""
+        """Return a queue's average rates up to the latest scan. The average starts at the oldest
+        stored scan that has counters for the queue. Return None if there is no such scan yet."""
         if self.latest is None or name not in self.latest.queues:
             return None
-        for interval in self._intervals(self.latest):
+        for interval in self._intervals(self.latest):  # the longest first
             rates = interval.rates(name)
             if rates is not None:
                 return rates

@@ -18,19 +18,19 @@ from raftnet.web.observer.asking import Asking
 from raftnet.wire.requests import NO_CLUSTER
 from raftnet.wire.shards import Shard, ShardMap, View
 
-_SURVEY_S = 5.0  # the least time between two reads of every shard's map
+_REFRESH_S = 5.0  # the least time between two reads of every shard's map
 
 
 class KnownStore:
     """The shared map. It is kept in the first client that is attached, which is the process's own
-    (`_own`). The map is None until a node has answered as a shard that serves."""
+    (`_own`). The map is None until a node has reported a usable one."""
 
     def __init__(self) -> None:
         self._own: AsyncClient | None = None
         self._clients: weakref.WeakSet[AsyncClient] = weakref.WeakSet()
-        self._shared: ShardMap | None = None  # the map that the clients were last given
-        self._surveyed_at = -math.inf
-        self._survey: asyncio.Task[None] | None = None
+        self._last_distributed: ShardMap | None = None  # the map that the clients were last given
+        self._refreshed_at = -math.inf  # when the last read of all shards' maps began
+        self._refresh_task: asyncio.Task[None] | None = None
 
     @property
     def map(self) -> ShardMap | None:
@@ -61,32 +61,36 @@ class KnownStore:
             return
         shardmap.meet(self._own, address, cluster_id, view)
         newest = self.map
-        if not newest or newest == self._shared:
+        if not newest or newest == self._last_distributed:
             return
-        # Clients take a map only as part of a view, so use this view if its shard is serving.
+        # Clients take a map only as part of a view, so put the newest map into this view. That
+        # needs a view from a shard in use. Clients ignore the map of a shard that was just restored
+        # from a backup, because that shard may be a copy for a test.
         is_in_store = view.map.store_id == newest.store_id and view.number in newest.in_use()
         if is_in_store and not view.is_restored:
-            self._shared = newest
+            self._last_distributed = newest
             view = view._replace(map=newest)
             for client in self._clients:
                 shardmap.meet(client, address, newest.shards[view.number - 1].cluster_id, view)
 
     def refresh(self, asking: Asking) -> None:
-        """Read every shard's map in the background, unless that was done recently."""
+        """Read every shard's map in the background, unless that was done recently. `asking` sends
+        the requests to the nodes."""
 
         async def read(shard: Shard) -> None:
             for address in shard.addresses:
                 view = await asking.view(address)
                 if view:
+                    # The reply does not say which cluster the node belongs to.
                     self.learn(address, NO_CLUSTER, view)
                     return
 
-        async def survey(shard_map: ShardMap) -> None:
+        async def read_all(shard_map: ShardMap) -> None:
             shards = [shard_map.shards[number - 1] for number in shard_map.in_use()]
             await asyncio.gather(*map(read, shards))
 
-        if not self.map or clock() < self._surveyed_at + _SURVEY_S:
+        if not self.map or clock() < self._refreshed_at + _REFRESH_S:
             return
-        if self._survey is None or self._survey.done():
-            self._surveyed_at = clock()
-            self._survey = asyncio.create_task(survey(self.map))
+        if self._refresh_task is None or self._refresh_task.done():
+            self._refreshed_at = clock()
+            self._refresh_task = asyncio.create_task(read_all(self.map))

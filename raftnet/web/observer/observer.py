@@ -54,7 +54,7 @@ from raftnet.wire.requests import NodeStatus
 from raftnet.wire.statistics import QueueStatistics, Statistics
 
 EVERY_MAX = 100_000  # maximum number of queues from `every_queue`
-_COMPARABLE_S = 10.0  # an older poll cannot show what is stuck now
+_EARLIER_LOOK_MAX_S = 10.0  # an older poll cannot show what is stuck now
 _HEALTH_S = 0.7  # timeout of a health check
 _OTHER_NODES_WAIT_S = 0.1  # after a leader answered, other clusters' nodes get this long
 _LED_S = 1.0  # a leader that answered this recently is not asked again
@@ -89,34 +89,47 @@ def _rounded(rates: Rates | None) -> Rates:
     return {column: rate and round(rate, 3) for column, rate in rates.items()}
 
 
+def _statuses_in(answers: dict[str, NodeStatus | str]) -> dict[str, NodeStatus]:
+    """Return only the answers that are statuses, by address."""
+    return Look(servers=[], found=answers).answered
+
+
+def _has_member_answered(look: Look) -> bool:
+    """Return whether any member of the look's cluster has given its status."""
+    member_status = ClusterView(look).view  # the status from which the members are taken
+    return member_status is not None
+
+
 class Observer:
     """The poller of a cluster's nodes. It must be used from one event loop only."""
 
     def __init__(self, client: AsyncClient, store: KnownStore | None = None) -> None:
         self._client = client
-        self._asking = Asking(client)
+        self._asking = Asking(client)  # sends requests to single nodes, and keeps their views
         # shards
         self.store = store or KnownStore()
         self.store.attach(client)
         self.shard = 0  # the number of the observed shard; 0 for an unsharded cluster
         self._listed_shards: set[int] = set()  # the numbers of the shards in the server list
-        # looks
+        # polls
         self._poll_task: asyncio.Task[ClusterReport] | None = None  # the latest poll
         self._has_poll_begun = False  # the running poll has sent its requests
-        self._looks: Past[Look] = Past(_COMPARABLE_S)
+        # Recent looks. A poll compares its own look with one of them, to find what is stuck.
+        self._looks: Past[Look] = Past(_EARLIER_LOOK_MAX_S)
         self._scans = Scans(self._asking)
         self._answered_at: dict[str, float] = {}  # time of the last answer, by address
         self._cached_queries: OrderedDict[tuple[object, ...], _CachedQuery] = OrderedDict()
-        self._figures = SharedRead[Figures]()
-        self._backlogs = SharedRead[Backlogs]()
-        self._baselines = Baselines()
+        self._figures = SharedRead[Figures]()  # the worker pools' statistics about tasks
+        self._backlogs = SharedRead[Backlogs]()  # the queues that are stalled or nearly full
+        self._baselines = Baselines()  # each node's statistics of a few minutes ago
         # health
         self._leader: NodeStatus | None = None  # the latest leader that had a quorum
         self._leader_confirmed_at = -inf  # when that leader last reported a quorum
         self._check_task: asyncio.Task[Look] | None = None  # the latest health check
-        self._check_answers: dict[str, NodeStatus | str] = {}  # the answers so far to that check
+        # The answers so far to that check.
+        self._latest_check_answers: dict[str, NodeStatus | str] = {}
         # The answers of the last poll or check that has ended.
-        self._complete_answers: dict[str, NodeStatus | str] = {}
+        self._last_full_answers: dict[str, NodeStatus | str] = {}
         self._has_any_answered = False  # some node has answered this process
         self._leader_answered: asyncio.Future[None] | None = None  # done when a leader answers
 
@@ -138,11 +151,13 @@ class Observer:
         return await self._join_poll()
 
     async def explained(self) -> ClusterReport:
-        """Return a report like `look`. A single poll cannot tell stuck work from work in progress,
-        so if the report needs confirmation, poll again a second later."""
+        """Return a report like `look`, but with findings that are final. A single poll cannot tell
+        stuck work from work in progress. So if something seems stuck, poll again a second later and
+        compare."""
         report = await self.look()
-        while not report.is_sure:
-            await asyncio.sleep(report.moment.at + APART_S - clock())
+        while not report.is_sure:  # a report is sure once it has an earlier poll to compare with
+            next_poll_at = report.moment.at + APART_S  # a second after that report's poll began
+            await asyncio.sleep(next_poll_at - clock())
             report = await self._join_poll()
         return report
 
@@ -161,58 +176,61 @@ class Observer:
         """Poll the nodes once: first for their statuses, and then for their statistics."""
         await self._scans.rest()  # the pause that spares the leader after a long scan
         self._has_poll_begun = True
-        moment = Moment(clock(), time.time())
-        look = await self._ask_all({})
+        moment = Moment(at=clock(), time=time.time())  # by the monotonic and by the wall clock
+        look = await self._ask_all(answers={})
         answered = look.answered
         self._answered_at |= dict.fromkeys(answered, moment.time)
         leader = ClusterView(look).leader
 
-        scan_requests = []
+        # Ask each node for its statistics. Only the leader also scans its queues.
+        statistics_requests = []
         outside = []  # the addresses of nodes that belong to no cluster yet
         for address, status in answered.items():
             if status is leader:
-                scan_requests.append(self._scans.of_leader(address, status.term, moment.at))
+                statistics_requests.append(self._scans.of_leader(address, status.term, moment.at))
             else:
-                scan_requests.append(self._scans.without_queues(address))
+                statistics_requests.append(self._scans.without_queues(address))
             if status.role in ("founding", "joining"):
                 outside.append(address)
         replies, reasons = await asyncio.gather(
-            asyncio.gather(*scan_requests), asyncio.gather(*map(self._asking.reason, outside))
+            asyncio.gather(*statistics_requests),
+            asyncio.gather(*map(self._asking.reason, outside)),
         )
 
-        scans = {}
+        replies_by_address = {}
         statistics = {}
         memory = {}
-        for address, scan in zip(answered, replies, strict=True):
-            if scan is None:
+        for address, reply in zip(answered, replies, strict=True):
+            if reply is None:
                 continue
-            scans[address] = scan
-            statistics[address] = scan.told
-            memory_use = why.memory_of(scan.told)
+            replies_by_address[address] = reply
+            statistics[address] = reply.told
+            memory_use = why.memory_of(statistics[address])
             if memory_use:
                 memory[address] = memory_use
         look = look._replace(
             said=dict(zip(outside, reasons, strict=True)),  # what those nodes are waiting for
             statistics=statistics,
             memory=memory,
-            limits={address: node.limits for address, node in statistics.items()},
-            baselines=self._baselines.advance(moment.at, statistics),
+            limits={address: stats.limits for address, stats in statistics.items()},
+            baselines=self._baselines.advance(moment.at, statistics),  # those of a few minutes ago
         )
         # Only the nodes of a shard report the number "shard". If they do, or if no node gave
         # statistics, the cluster may have become a shard, so its view has to be read again.
-        if not self.shard and all("shard" in node.numbers for node in statistics.values()):
+        if not self.shard and all("shard" in stats.numbers for stats in statistics.values()):
             self._asking.views.clear()
             if statistics:
-                self._start_check()
+                self._start_check()  # it reads the view in the background
 
         counters = None
-        for address, node in statistics.items():
+        for address, node_statistics in statistics.items():
             if answered[address] is leader:
-                counters = scans[address].counters
-                if key_count(node):  # pools publish their figures as keys
+                counters = replies_by_address[address].counters
+                if key_count(node_statistics):  # pools publish their figures as keys
                     look = look._replace(figures=await self.figures(address, _FIGURES_S))
-                if may_have_backlogs(node):
-                    look = look._replace(backlogs=await self._recent_backlogs(address, node))
+                if may_have_backlogs(node_statistics):  # queues that are stalled or nearly full
+                    backlogs = await self._recent_backlogs(address, node_statistics)
+                    look = look._replace(backlogs=backlogs)
 
         earlier_look = None
         earlier = self._looks.before(moment.at)
@@ -256,13 +274,18 @@ class Observer:
         after: QueueStatistics | None = None,
         fold_dead: bool = False,
     ) -> Object:
-        """Return the queues that the leader selects for these arguments of Client.statistics.
+        """Return a page of `count` queues, sorted by the column `order`. Raises NoAnswerError if no
+        leader answers.
 
-        Each of `queues` has the columns of `stats` (peers.md, Queue statistics), `queue_base64`
-        if its name is not UTF-8, and events per second, which are null if not known yet: `rates`
-        over the last STEADY_S, and `momentary_rates` since the previous query. `all_queues` has
-        the sums of all queues and their number (`queues`). `time` is in seconds since 1970.
-        Raises NoAnswerError if no leader answers."""
+        The names must start with `prefix` and contain `part`. `has_ready` selects queues with ready
+        messages, and `after` is the last queue of the previous page. `fold_dead` lists NAME in
+        place of its dead-letter queue NAME.dead.
+
+        The result is a JSON object with three fields. "time" is in seconds since 1970. "all_queues"
+        has each column's sum over all queues, and also counts the queues. "queues" is the page.
+        Each of its rows has the columns of `stats` (peers.md, Queue statistics), and "queue_base64"
+        if the name is not UTF-8. A row also has events per second, or null if not known yet:
+        "rates" over the last STEADY_S, and "momentary_rates" since the previous query."""
         query = count, order, prefix, part, has_ready, after, fold_dead
         cached = self._cached_queries.pop(query, None) or _CachedQuery()
         self._cached_queries[query] = cached  # the most recently used is last
@@ -297,15 +320,17 @@ class Observer:
         after: QueueStatistics | None,
         fold_dead: bool,
     ) -> tuple[Moment, Counters]:
-        """Send a query for queues to the leader, and record the counters in `cached`, which
-        computes rates from them. Returns the time of the query, and the queues' counters."""
-        # Use the known leader if it was confirmed recently. Otherwise have the client find it. A
-        # client that belongs to another cluster would find the wrong leader, so ask the nodes then.
+        """Send a query for queues to the leader. Return the time of the query, and the queues'
+        counters. The arguments from `count` on select and sort the queues, and are passed on to
+        Client.statistics."""
+        # Use the known leader if it was confirmed recently. Otherwise have the client find it.
         leader = None
         if clock() - self._leader_confirmed_at <= _LEADER_TRUSTED_S:
             leader = self._leader
         if leader is None and self.has_other_cluster:
-            leader = ClusterView(await self._ask_all({})).leader
+            # The client is still bound to a cluster that has left the store, and would find the
+            # wrong leader. So poll the nodes.
+            leader = ClusterView(await self._ask_all(answers={})).leader
             if leader is None:
                 raise NoAnswerError(f"shard {self.shard} has no leader", known=True)
         if leader is None:
@@ -324,11 +349,12 @@ class Observer:
         )
         if isinstance(reply, str):
             raise NoAnswerError(reply, known=True)
+        # Any query may leave out queues, so a missing queue must not be taken for a new one.
         counters = Counters(reply, moment.at, is_filtered=True)
-        cached.steady.add(counters)
-        cached.momentary.add(counters)
+        cached.steady.add(counters)  # for the average rates
+        cached.momentary.add(counters)  # for the rates since the previous query
         now = clock()
-        # Reuse the result for a second, or longer if the leader needs a pause after a slow scan.
+        # Reuse the result for a second (APART_S), or longer if the scan was slow.
         cached.fresh_until = now + max(APART_S, rest_s(reply, now - moment.at))
         return moment, counters
 
@@ -354,19 +380,22 @@ class Observer:
 
     async def health(self) -> Health:
         """Return within a second whether the servers are one cluster, and its leader serves."""
-        if clock() - self._leader_confirmed_at > _LED_S or not self._complete_answers:
+        # Ask the nodes, unless a leader has answered just now and some poll or check has ended.
+        if clock() - self._leader_confirmed_at > _LED_S or not self._last_full_answers:
             await self._check()
-        answers = self._complete_answers
+        answers = self._last_full_answers
         if self._check_task is not None and not self._check_task.done():
             # Add the statuses that the running check has received so far.
-            answers = answers | Look([], self._check_answers).answered
-        cluster = ClusterView(self._own_look(answers))
+            answers = answers | _statuses_in(self._latest_check_answers)
+        cluster = ClusterView(self._observed_look(answers))
         if cluster.split_text:  # the servers belong to different clusters
             return Health(serves=False, text=cluster.split_text)
 
         # A shard serves nothing if it was just restored from a backup, or has left its store.
         view = shardfindings.view_of(cluster)
         if view is not None and (view.is_restored or shardfindings.retired(cluster)):
+            # Report the first finding about the shard. Without a leader any finding will do,
+            # because nothing serves then.
             reasons = (
                 finding.line
                 for finding in why.explain(cluster.look)
@@ -374,23 +403,28 @@ class Observer:
             )
             return Health(serves=False, text=next(reasons))
 
+        # The known leader stays trusted for a few seconds, even if this check has not heard it.
         leader = self._leader
         if leader is not None and clock() - self._leader_confirmed_at <= _LEADER_TRUSTED_S:
             return Health(serves=True, text=f"{leader.address} leads in term {leader.term}")
-        findings = why.explain(self._own_look(self._check_answers), has_run=self._has_any_answered)
+        latest_look = self._observed_look(self._latest_check_answers)
+        # If a node has ever answered, the cluster exists, and `why` must not advise creating one.
+        findings = why.explain(latest_look, has_run=self._has_any_answered)
         return Health(serves=False, text=findings[0].line)
 
     def _start_check(self) -> asyncio.Task[Look]:
         """Return the running health check, or start a new one."""
         if self._check_task is None or self._check_task.done():
-            self._check_answers = {}
-            self._check_task = asyncio.create_task(self._ask_all(self._check_answers))
+            self._latest_check_answers = {}
+            self._check_task = asyncio.create_task(self._ask_all(self._latest_check_answers))
         return self._check_task
 
     async def _check(self) -> None:
-        """Run a health check. It waits until all nodes have answered, or until shortly after a
-        leader has answered, but at most for _HEALTH_S. If all have answered and none is a leader
-        with a quorum, the known leader is forgotten."""
+        """Run a health check, and wait for it at most _HEALTH_S. Once a leader has answered, the
+        other nodes get only a short time more. The very first check gives them the whole time.
+
+        If all nodes have answered and none is a leader with a quorum, the known leader is
+        forgotten."""
         checking = self._start_check()
         if self._leader_answered is None or self._leader_answered.done():
             self._leader_answered = asyncio.get_running_loop().create_future()
@@ -399,10 +433,10 @@ class Observer:
             async with asyncio.timeout(_HEALTH_S):
                 either: list[asyncio.Future[Any]] = [checking, leader_answered]
                 await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
-                others_s = None  # the first check waits for all nodes
-                if self._complete_answers:
-                    others_s = _OTHER_NODES_WAIT_S
-                await asyncio.wait([checking], timeout=others_s)
+                other_nodes_wait_s = None  # no limit of its own
+                if self._last_full_answers:  # an earlier poll or check has ended
+                    other_nodes_wait_s = _OTHER_NODES_WAIT_S
+                await asyncio.wait([checking], timeout=other_nodes_wait_s)
         if checking.done() and not leader_answered.done():
             self._leader = None
 
@@ -414,17 +448,17 @@ class Observer:
             await self._asking.statuses(
                 to_ask, answers, lambda address: self._record_status(address, answers)
             )
-            look = self._own_look(answers)
-            # If no member of the observed shard has answered (the ClusterView has no `view`), try
-            # the shard's addresses in the map. The client may not have known these nodes, because
-            # its own shard has left the store.
+            look = self._observed_look(answers)
+            # If no member of the observed shard has answered, try the shard's addresses in the map.
+            # The client may not know them, if the cluster that it first met has left the store.
             to_ask = []
-            if look.store and look.shard:
-                for address in look.store.shards[look.shard - 1].addresses:
-                    if address not in answers and ClusterView(look).view is None:
+            shard_map = look.store
+            if shard_map and look.shard:
+                for address in shard_map.shards[look.shard - 1].addresses:
+                    if address not in answers and not _has_member_answered(look):
                         to_ask.append(address)
-        self._complete_answers = answers
-        self.store.refresh(self._asking)
+        self._last_full_answers = answers  # for health checks
+        self.store.refresh(self._asking)  # reads the other shards' maps in the background
         return look
 
     def _record_status(self, address: str, answers: dict[str, NodeStatus | str]) -> None:
@@ -433,14 +467,17 @@ class Observer:
         status = answers[address]
         assert isinstance(status, NodeStatus)
         self._has_any_answered = True
-        view = self._asking.views.get(status.cluster_id)
-        if view:
-            self.store.learn(address, status.cluster_id, view)
-        knows_a_shard = any(known.number for known in self._asking.views.values())
-        if knows_a_shard and address not in self._own_look(answers).found:
-            return  # the node belongs to another shard
-        # A ClusterView of this one status has a `leader` only if the node leads with a quorum.
-        leads_with_quorum = ClusterView(Look([], {status.address: status})).leader is not None
+        shard_view = self._asking.views.get(status.cluster_id)
+        if shard_view:
+            self.store.learn(address, status.cluster_id, shard_view)
+        is_sharded = any(known.number for known in self._asking.views.values())
+        if is_sharded:
+            answers_of_observed_shard = self._observed_look(answers).found
+            if address not in answers_of_observed_shard:
+                return  # the node belongs to another shard
+        # Judge this status alone. It yields a `leader` only if the node leads with a quorum.
+        only_this_node = Look(servers=[], found={status.address: status})
+        leads_with_quorum = ClusterView(only_this_node).leader is not None
         if leads_with_quorum:
             self._leader = status
             self._leader_confirmed_at = clock()
@@ -451,14 +488,16 @@ class Observer:
 
     # --- shards
 
-    def _own_look(self, answers: dict[str, NodeStatus | str]) -> Look:
+    def _observed_look(self, answers: dict[str, NodeStatus | str]) -> Look:
         """Return a look with only the answers of the observed cluster, which is the first shard in
         the server list. Also note that shard's number, and which shards are listed."""
-        running = {status.cluster_id for status in Look([], answers).answered.values()}
+        answering_cluster_ids = {status.cluster_id for status in _statuses_in(answers).values()}
+        # `_asking` keeps the views of earlier polls too. Only a cluster that has answered this
+        # time may count as running, and a view would make it count so.
         views = {
             cluster_id: view
             for cluster_id, view in self._asking.views.items()
-            if cluster_id in running
+            if cluster_id in answering_cluster_ids
         }
         # Split the answers by shard, in the order of the server list.
         whole_look = Look(
@@ -476,18 +515,19 @@ class Observer:
     async def locate(self) -> bool:
         """Find out again which shards the servers are. Returns whether any node answered."""
         self._asking.views.clear()
-        return bool((await self._ask_all({})).answered)
+        return bool((await self._ask_all(answers={})).answered)
 
     @property
     def has_other_cluster(self) -> bool:
-        """Whether the client belongs to a different cluster than the observed shard. That happens
-        if the client's own cluster was removed from the store, or replaced by a backup."""
+        """Whether the observer's client is bound to a different cluster than the observed shard. A
+        client stays bound to the cluster that it first met, even if that cluster is removed from
+        the store or replaced by a backup."""
         shard_map = self.store.map
-        return (
-            shard_map is not None
-            and 0 < self.shard <= len(shard_map.shards)
-            and (self.shard != shardmap.home_of(self._client))
-        )
+        is_in_map = shard_map is not None and 0 < self.shard <= len(shard_map.shards)
+        if not is_in_map:  # the observed cluster is unsharded, or the map does not list it yet
+            return False
+        shard_of_client = shardmap.home_of(self._client)  # 0 if its cluster is not in the map
+        return self.shard != shard_of_client
 
     @property
     def other_shards(self) -> set[int]:
@@ -503,4 +543,4 @@ class Observer:
     def is_split(self) -> bool:
         """Whether the server list names clusters that do not belong together, such as a cluster
         outside the store. Only then does a ClusterView have a `split_text`."""
-        return bool(ClusterView(self._own_look(self._complete_answers)).split_text)
+        return bool(ClusterView(self._observed_look(self._last_full_answers)).split_text)

@@ -41,11 +41,11 @@ class Scans:
     """The scans of one cluster, one at a time."""
 
     def __init__(self, asking: Asking) -> None:
-        self._asking = asking
-        self.window = RateWindow(STEADY_S)
-        self._leader = "", 0  # the address and the term of the latest scan
+        self._requester = asking  # sends requests to single nodes
+        self.window = RateWindow(STEADY_S)  # gives each queue's average rates over 30 s
+        self._scanned_leader = "", 0  # its address and its term
         self._task: asyncio.Task[None] | None = None
-        self._began = 0.0
+        self._scan_began_at = 0.0
         self._latest: Scan | None = None
         self._rests_until = 0.0
 
@@ -61,25 +61,29 @@ class Scans:
         """Return the newest scan for a poll that began at `at`, or None if the leader returns no
         statistics. Starts a new scan if one is due, and waits briefly for it. If the leader's first
         scan takes longer, return its statistics without the queues."""
-        if self._leader != (address, term):
+        if self._scanned_leader != (address, term):
             self._start_over(address, term)
         # A scan is due if none is running, and the pause is over or nearly so.
         if not self._is_running and self._rests_until - clock() <= _WAIT_S:
-            self._began = clock()
+            self._scan_began_at = clock()
             self._task = asyncio.create_task(self._scan(address, at))
         if self._task is not None:
-            left_s = self._began + max(_WAIT_S, self._asking.limit_s(address)) - clock()
+            # A distant leader may need more than _WAIT_S for any reply, so allow its time limit.
+            left_s = self._scan_began_at + max(_WAIT_S, self._requester.limit_s(address)) - clock()
             finished, _ = await asyncio.wait([self._task], timeout=left_s)
             for task in finished:
                 task.result()  # raises an unexpected error
-        if self._latest is not None or not self._is_running:
-            return self._latest
-        return await self.without_queues(address)
+        is_first_scan_running = self._latest is None and self._is_running
+        if is_first_scan_running:
+            return await self.without_queues(address)
+        return self._latest  # None if the scan has failed
 
     async def without_queues(self, address: str) -> Scan | None:
-        """Return the statistics that a node has without a scan, or None if the request fails."""
-        reply = await self._asking.statistics(address)
+        """Return a node's statistics without its queues, which is quick. Return None if the request
+        fails."""
+        reply = await self._requester.statistics(address)
         if isinstance(reply, Statistics):
+            # The result has the same type as that of a real scan, but no counters of queues.
             return Scan(reply, counters=None)
         return None
 
@@ -91,19 +95,20 @@ class Scans:
         """Forget the scans of the previous leader."""
         if self._task is not None:
             self._task.cancel()
-        self._leader = address, term
+        self._scanned_leader = address, term
         self._task = None
         self._latest = None
         self._rests_until = 0.0
 
     async def _scan(self, address: str, at: float) -> None:
-        """Ask the leader for its queues, store the result, and set the pause before the next
-        scan."""
-        reply = await self._asking.statistics(address, QUEUES_SHOWN)
-        if isinstance(reply, str):
+        """Ask the leader for its queues, store the result, and set the pause before the next scan.
+        `at` is when the poll began, by the monotonic clock, and becomes the time of the
+        counters."""
+        reply = await self._requester.statistics(address, QUEUES_SHOWN)
+        if isinstance(reply, str):  # an error's text: forget the previous scan, and set no pause
             self._latest = None
             return
         counters = Counters(reply, at)
-        self.window.add(counters)
+        self.window.add(counters)  # for the queues' average rates
         self._latest = Scan(reply, counters)
-        self._rests_until = clock() + rest_s(reply, clock() - self._began)
+        self._rests_until = clock() + rest_s(reply, clock() - self._scan_began_at)
