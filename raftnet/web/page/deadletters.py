@@ -33,7 +33,7 @@ class _Cached:
 
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     summary: Object = field(default_factory=dict)
-    version: tuple = ()  # the result of `_version` before the scan
+    fingerprint: tuple = ()  # the result of `_fingerprint` before the scan
     rest_until: float = 0.0  # no new scan starts before this time
 
 
@@ -51,34 +51,35 @@ async def summary(stream: Stream, queue: AsyncQueue, origin: bytes = b"") -> Obj
     if len(cache) > _CACHED_MAX:
         del cache[next(iter(cache))]
     leader = await stream.leader()
-    version = await _version(stream, queue, leader)
+    fingerprint = await _fingerprint(stream, queue, leader)  # changes when the messages do
     # While a scan runs, other callers get the previous summary. They wait only for the first scan.
     is_being_refreshed = cached.summary and cached.lock.locked()
     if not is_being_refreshed:
         async with cached.lock:
             began = time.monotonic()
-            if version != cached.version and began >= cached.rest_until:
+            if fingerprint != cached.fingerprint and began >= cached.rest_until:
                 cached.summary = await _scan(queue, leader, origin)
-                cached.version = version
+                cached.fingerprint = fingerprint
                 took_s = time.monotonic() - began
-                # Pause for _REST times as long as the scan took, to limit the leader's load.
+                # To limit the leader's load, postpone the next scan by a multiple of this one's
+                # time.
                 cached.rest_until = began + (1 + _REST) * took_s
-    return cached.summary | {"stale": version != cached.version}
+    return cached.summary | {"stale": fingerprint != cached.fingerprint}
 
 
-async def _version(stream: Stream, queue: AsyncQueue, leader: str) -> tuple:
+async def _fingerprint(stream: Stream, queue: AsyncQueue, leader: str) -> tuple:
     """Return a value that changes when the queue's ready messages do: their number, the position of
     the first one, and the queue's counters of enqueues and deliveries.
 
     The counters alone are not enough. They may be a second old, and they may restart at 0 after the
     queue was empty."""
-    statistics, (_, first_page) = await asyncio.gather(
-        stream.observer.queues(1, "name", prefix=queue.name),
-        queue.inspect(1, leader, state="ready", preview=1),
+    statistics, (_now_ms, first_page) = await asyncio.gather(
+        stream.observer.queues(count=1, order="name", prefix=queue.name),
+        queue.inspect(1, leader, state="ready", preview=1),  # one message, one byte of its body
     )
     first_positions = [message.position for message in first_page]
-    # The query is by prefix, so its row may be another queue's. A name that is not UTF-8
-    # (`queue_base64`) is accepted without a comparison.
+    # The query is by prefix, so its row may be another queue's. A row whose name is not UTF-8
+    # (`queue_base64`) is used without a check. At worst, that causes a needless scan.
     counters = [
         (row["enqueued"], row["delivered"])
         for row in statistics["queues"]
@@ -89,7 +90,8 @@ async def _version(stream: Stream, queue: AsyncQueue, leader: str) -> tuple:
 
 async def _scan(queue: AsyncQueue, leader: str, origin: bytes) -> Object:
     """Read the ready messages of a dead-letter queue, within the limits of a scan, and count them
-    by reason and by the queue that they came from."""
+    by reason and by origin. With `origin`, only that queue's dead letters are counted by reason,
+    while the counts by origin still cover all."""
     reasons = Reasons()
     origins = Counter[bytes]()
     scanned = 0
@@ -101,7 +103,7 @@ async def _scan(queue: AsyncQueue, leader: str, origin: bytes) -> Object:
             leader,
             state="ready",
             after=after,
-            preview=1,
+            preview=1,  # one byte of each body, because the bodies are not needed
             requests_max=1,
         )
         # An empty `origin` selects all dead letters.
@@ -115,7 +117,7 @@ async def _scan(queue: AsyncQueue, leader: str, origin: bytes) -> Object:
         after = page.after
         if after is None or scanned == SCANNED_MAX or time.monotonic() > deadline:
             break
-    groups = reasons.groups()
+    groups = reasons.groups()  # the counts of similar reasons; only the most frequent ones
     return {
         "time": time.time(),
         "scanned": scanned,

@@ -29,7 +29,8 @@ _REQUESTS_MAX = 50  # the most requests to the nodes for one HTTP request
 
 
 async def list_finished(call: Call) -> Response:
-    """Return matching records, the newest first. The dashboard continues with `after`."""
+    """Return matching records, the newest first. The response's `after` is a cursor, which the
+    dashboard sends back to get the next page."""
     given = call.given
     query = Query(
         find=given.get("find", b"").decode("utf-8", "surrogateescape"), task=given.get("task", "")
@@ -46,6 +47,7 @@ async def list_finished(call: Call) -> Response:
         document["after"] = str(found.after)
     elif found.period is not None:  # the time that the history covers
         document["period"] = period_text(found.period, time.time())
+    # If the history is empty or turned off, the search ends at once, and has no period.
     has_history = found.after is not None or found.period is not None
     if query.find and has_history:
         document["searched"] = searched_text(query.find)  # which parts of a job are searched
@@ -62,14 +64,15 @@ async def find_by_id(call: Call, job_id: int) -> Found:
 
 
 def record_row(record: Record) -> Object:
-    """Return the row of a finished job. Its field `call` is a text such as `resize(800)`, or the
-    message itself if that is not a call of a task."""
+    """Return the row that shows a finished job. The field "call" is the task with its arguments,
+    such as `resize(800)`. For a message that names no task, it is the message's text."""
     row = record_object(record)
     stored = stored_call(as_bytes(record.message))
     if stored.task:
+        # Prefer the name that the worker pool recorded to the one in the message.
         row["call"] = f"{row['task'] or stored.task}({stored.arguments})"
     else:
-        row["call"] = stored.arguments
+        row["call"] = stored.arguments  # without a task, this holds the text of the message
     return row
 
 

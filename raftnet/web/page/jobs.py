@@ -31,10 +31,11 @@ async def jobs_object(
     numbers: Mapping[str, int],
     idle_s: float = 0.0,
 ) -> Object:
-    """Return a queue's groups, limits, subscriptions and schedules.
+    """Return the data about a queue's job features: groups, limits, subscriptions and schedules.
 
     `numbers` are the leader's statistics. They tell whether the cluster has any subscriptions or
-    schedules, so that no listing is read in vain. `idle_s` is the time since the last log entry."""
+    schedules, so that no listing is read in vain. `idle_s` is the time since the last log entry.
+    After a long enough idle time, a rate limit no longer holds messages back."""
     subscribers, topics, schedules = await asyncio.gather(
         _list_if(description.subscribers, lambda: client.subscriptions(topic=name, local=leader)),
         _list_if(
@@ -49,16 +50,16 @@ async def jobs_object(
     }
     # Sort by the next tick, so that the late schedules are among those that are shown.
     schedules.sort(key=lambda schedule: schedule.next or 0)
-    late_max_s = numbers.get("schedule_late_ms", 0) / 1000
+    late_max_s = numbers.get("schedule_late_ms", 0) / 1000  # of the most overdue schedule
     return {
-        "behind": description.behind,
+        "behind": description.behind,  # the messages that wait for their turn in a group
         "groups": description.groups,
         "limits": [
             f"{option} {value!s}" for option, value in setting_rows(limits, name, readable=True)
         ],
-        "bound": _bound(description, idle_s),
-        "subscribers": _links([queue for _, queue in subscribers]),
-        "topics": _links([topic for topic, _ in topics]),
+        "bound": _blocking_limit(description, idle_s),
+        "subscribers": _count_and_links([queue for _, queue in subscribers]),
+        "topics": _count_and_links([topic for topic, _ in topics]),
         "schedules": {
             "count": len(schedules),
             "first": [
@@ -80,7 +81,7 @@ async def _nothing() -> list:
     return []
 
 
-def _bound(description: Description, idle_s: float) -> str | None:
+def _blocking_limit(description: Description, idle_s: float) -> str | None:
     """Return the `configure` option of the limit that is holding back ready messages, or None if no
     limit is. `idle_s` is the time since the last log entry."""
     if description.bound == Bound.PAUSED:  # the view has a notice of its own for this
@@ -96,8 +97,8 @@ def _bound(description: Description, idle_s: float) -> str | None:
     return bound_option(description.bound)
 
 
-def _links(names: list[str]) -> Object:
-    """Return the number of these queues, and links to the first of them."""
+def _count_and_links(names: list[str]) -> Object:
+    """Return the number of these queue names, and a link for each of the first _SHOWN."""
     return {
         "count": len(names),
         "first": [
@@ -121,7 +122,8 @@ def lateness_s(schedule: Schedule, late_max_s: float) -> int | None:
 
 
 def schedule_row(schedule: Schedule, late_max_s: float) -> Object:
-    """Return a schedule's row."""
+    """Return a schedule's row. `late_max_s` is the greatest lateness that the leader reports for
+    any schedule, and caps the lateness in the row."""
     return {
         "name": printable(to_bytes(schedule.name)),
         "rule": printable(to_bytes(schedule.rule)),

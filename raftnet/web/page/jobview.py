@@ -60,7 +60,8 @@ async def _job(call: Call, id: int) -> Object:
             now_ms, page = await dead.inspect(1, id=id)
     message = next(iter(page), None)
     now = time.time()
-    # Read what the job's keys store: its result, its progress and its steps.
+    # Read what the job's keys store: its result, its progress and its steps. `perform` passes the
+    # client's state to the function, which this read does not need.
     stored: Details = await perform(
         call.client, lambda _: details(JobKeys(call.queue.name, id), message, now)
     )
@@ -76,15 +77,16 @@ async def _job(call: Call, id: int) -> Object:
         "queue": _link(call, call.queue.name),
         "stored_in": _link(call, queue.name),
         "now": now,
+        # An envelope holds the attributes that SQS stores before the body.
         "message": message and message_object(without_envelope(message), Clock(now_ms)),
         "state": state,
         "status": status_text(message, now_ms, stored, now),
-        "held": stored.is_held,
+        "held": stored.is_held,  # it waits for a database transaction to commit
         "result": excerpt(printable(stored.outcome.data), _RESULT_SHOWN),
         "progress": stored.progress,
         "parent": None,
         "may_write": grant is None or grant.role >= Role.WRITE,
-        "omitted": stored.omitted,
+        "omitted": stored.omitted,  # the number of finished steps that are not listed
         "missing": stored.gaps,
         "steps": [_step_row(call, step, now) for step in stored.steps],
     }
@@ -101,12 +103,12 @@ def _link(call: Call, queue: str) -> Object:
 
 
 def _step_row(call: Call, step: Object, now: float) -> Object:
-    """Return a workflow's step with its text. Each child that has a job id gets a link to its
-    queue."""
+    """Return a workflow's step, with a text about its result or its wait, and with links to the
+    queues of its children."""
     text = step_text(step, now)
     children = []
     for child in step.get("children", ()):
-        if "id" in child:
+        if "id" in child:  # a finished step no longer stores its children's ids and queues
             child = child | {"queue": _link(call, child["queue"])}
         children.append(child)
     return step | {"text": text, "children": children}

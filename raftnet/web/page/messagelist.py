@@ -1,11 +1,12 @@
 """The messages in the tabs of a queue's view: pages, searches, and the ids for a bulk action.
 
-Everything is read from the leader's own state, which writes no log entry. Each call does a bounded
+Everything is read from the leader's own state, which writes no log entry. Each step does a bounded
 amount of work and returns a cursor, with which the dashboard continues.
 
 A *tab* lists the messages in one state. A dead letter's `origin` is the queue that it came from. A
 message's `history` lists events such as its failed attempts. `queue.inspect(limit, leader)` returns
-a page, and the *replicated time*: the cluster's own clock, in ms, which stamps messages.
+the *replicated time* (the cluster's own clock, in ms, which stamps messages) and a page. The body
+of a job's message is JSON with the name of a *task*, which is a worker's function, and arguments.
 """
 
 import codecs
@@ -42,7 +43,7 @@ REQUESTS_MAX = 10  # the most requests to the node for one HTTP request
 PREVIEW_BYTES = 200
 _PREVIEW_LINES = 3
 _NEVER_ESCAPED = re.compile(r"[A-Za-z0-9_.:-]{1,200}")  # text that no JSON encoder escapes
-_FIGURES_NAME_MAX = 100  # characters of a task's name that a worker reports to its pool
+_REPORTED_NAME_MAX = 100  # characters of a task's name that a worker reports to its pool
 
 
 class Clock:
@@ -71,8 +72,8 @@ class Selection(NamedTuple):
 
     @property
     def preview_bytes(self) -> int:
-        """The number of bytes to read of each body. A filter by task needs the task's name and
-        arguments."""
+        """The number of bytes to read of each body. A filter by task needs enough for the task's
+        name, plus CALL_BYTES for its arguments."""
         if self.task:
             return CALL_BYTES + len(to_bytes(self.task))
         return PREVIEW_BYTES
@@ -92,6 +93,8 @@ class Selection(NamedTuple):
         changed_ms = message.sent_ms  # the time of its last event, or else of its enqueue
         if message.history:
             changed_ms = message.history[-1].ended_ms
+        # A failure reason belongs to several groups of similar reasons, and `keys_of` names them.
+        # `self.reason` names the selected group.
         return (
             self.origin in (b"", message.origin)
             and changed_ms <= (self.until_ms or U64_MAX)
@@ -119,7 +122,11 @@ async def select(
     state = STATES[selection.tab]
     wanted_id = selection.id
     # The node searches for only one text. `admits` applies the other filters here.
-    text = to_bytes(selection.find) or search_text(selection.reason) or _task_text(selection.task)
+    text = (
+        to_bytes(selection.find)
+        or search_text(selection.reason)
+        or _task_search_text(selection.task)
+    )
     options: dict[str, Any] = {
         "state": state,
         "preview": selection.preview_bytes,
@@ -140,8 +147,8 @@ async def select(
 
     is_filtered_here = selection.reason or selection.origin or selection.task
     # These two serve to estimate the progress, if the requests are used up before the end.
-    in_full_pages = 0  # the messages examined in pages that were filled
-    partial_pages = 0  # the pages that the node ended early, at its work limit
+    messages_in_full_pages = 0  # the examined messages, whether they matched or not
+    partial_page_count = 0  # the pages that the node ended early, at its work limit
     for _ in range(REQUESTS_MAX):
         needed = limit - len(messages)
         page_size = min(needed, PAGE_MAX)
@@ -155,16 +162,18 @@ async def select(
             _, page = await queue.inspect(last_needed + 1, leader, after=after, **options)
         messages += filter(is_match, page)
         after = page.after
-        total = page.by_state.get(state, sum(page.counts))
-        if selection.group:  # the client reads a whole page, and keeps only the group's messages
-            in_full_pages += PAGE_MAX
+        total = page.by_state.get(state, sum(page.counts))  # the sum is for the state "all"
+        if selection.group:
+            # To select a group, `inspect` itself reads PAGE_MAX messages and drops the others.
+            messages_in_full_pages += PAGE_MAX
         elif len(page) == page_size:
-            in_full_pages += page_size
+            messages_in_full_pages += page_size
         else:
-            partial_pages += 1
+            partial_page_count += 1
         if after is None or len(messages) >= limit:
             return Selected(now_ms, messages, after, total, share=0)
-    share = await _examined_share(queue, leader, after, in_full_pages, partial_pages)
+    # Only a search that has used up its requests reports what fraction of the tab it examined.
+    share = await _examined_share(queue, leader, after, messages_in_full_pages, partial_page_count)
     return Selected(now_ms, messages, after, total, share)
 
 
@@ -172,33 +181,42 @@ def _calls_task(message: Listed, task: str) -> bool:
     """Return whether a message calls this task. `task` is the exact name, or the name as a worker
     reports it in its statistics: shortened, and with unprintable characters escaped."""
     name = stored_call(message.message).task
-    reported = name[:_FIGURES_NAME_MAX]
+    reported = name[:_REPORTED_NAME_MAX]
     if not reported.isprintable():
-        reported = ascii(reported)[1:-1][:_FIGURES_NAME_MAX]  # [1:-1] drops the quotes
+        reported = ascii(reported)[1:-1][:_REPORTED_NAME_MAX]  # [1:-1] drops the quotes
     return task in (name, reported)
 
 
-def _task_text(task: str) -> bytes:
-    """Return a text that every call of the task contains. The node searches for it, and so skips
-    most other messages."""
-    if _NEVER_ESCAPED.fullmatch(task) and len(task) < _FIGURES_NAME_MAX:
+def _task_search_text(task: str) -> bytes:
+    """Return a text that occurs in every message for this task. The node searches for it, and so
+    skips most other messages.
+
+    `task` may come from a worker's statistics, which cut long names and escape unprintable
+    characters."""
+    if _NEVER_ESCAPED.fullmatch(task) and len(task) < _REPORTED_NAME_MAX:
         return f'"{task}"'.encode()
-    # The name may have been cut or escaped, so use its longest part that is certainly unchanged.
+    # Use the longest part that certainly occurs unchanged in the message. A backslash starts an
+    # escape, whose letters and digits are not part of the real name, so stop there.
     before_escapes, _, _ = task.partition("\\")
     parts: list[str] = _NEVER_ESCAPED.findall(before_escapes)
     return max(parts, key=len, default="").encode()
 
 
 async def _examined_share(
-    queue: AsyncQueue, leader: str, after: str | None, in_full_pages: int, partial_pages: int
+    queue: AsyncQueue,
+    leader: str,
+    after: str | None,
+    messages_in_full_pages: int,
+    partial_page_count: int,
 ) -> float:
-    """Estimate the fraction of a tab that one step of a search has examined.
+    """Estimate the fraction of a tab that one step of a search has examined. `after` is the cursor
+    at which the step ended.
 
-    `in_full_pages` counts messages. `partial_pages` counts the pages that the node ended early, at
-    its work limit. The node does not say how many messages it examined for such a page, so assume
-    that each message took as much work as the next message will."""
-    _, page = await queue.inspect(1, leader, after=after)
-    if not page:
+    A full page had as many messages as were requested. The node ended a partial page early, at its
+    work limit, and does not say how many messages it examined for it. So assume that each of them
+    took as much work as the next message will."""
+    _, page = await queue.inspect(1, leader, after=after)  # the cursor also determines the state
+    if not page:  # there is no message to base an estimate on
         return 0
     (sample,) = page
     # The node counts one unit of work for a message, for each KiB of it, and for each event.
@@ -207,12 +225,13 @@ async def _examined_share(
         total = page.counts.scheduled + page.counts.retrying
     else:
         total = getattr(page.counts, sample.state)
-    in_partial_pages = partial_pages * MachineConfig().page_work_max / work_per_message
-    return (in_full_pages + in_partial_pages) / total
+    in_partial_pages = partial_page_count * MachineConfig().page_work_max / work_per_message
+    return (messages_in_full_pages + in_partial_pages) / total
 
 
 def tab_of(message: Listed) -> str:
-    """Return the name of the tab that shows a message, unless that is a dead letter."""
+    """Return the name of the tab that shows a message in the queue that stores it. A dead letter is
+    ready in its dead-letter queue, so the result for it is not "dead"."""
     if message.state == "delayed":
         if message.waiting:  # its consumer released it with a delay, as a waiting workflow does
             return "waiting"
@@ -226,11 +245,14 @@ def tab_of(message: Listed) -> str:
 
 def message_object(message: Inspected, clock: Clock) -> Object:
     """Return a message's row, with the start of its body."""
-    if isinstance(message, Listed):  # it may have only a preview of its body
+    body = message.message
+    # A Listed message has a state, and may have only the start of its body. Older nodes return
+    # plain Inspected messages, which have the whole body.
+    if isinstance(message, Listed):
         size = message.size
     else:
-        size = len(message.message)
-    lines = message.message[:PREVIEW_BYTES].split(b"\n")
+        size = len(body)
+    lines = body[:PREVIEW_BYTES].split(b"\n")
     start = b"\n".join(lines[:_PREVIEW_LINES])
     is_cut = len(start) < size
     # An incremental decoder leaves out a last character that was cut in two.
@@ -258,12 +280,12 @@ def message_object(message: Inspected, clock: Clock) -> Object:
         if message.origin and not message.deliveries:  # a dead letter's own count restarts at 0
             row["attempts"] = last_event.deliveries
     # If the body is a call of a task, add the fields that describe the call.
-    row |= task_object(message.message)
-    row |= celery_object(message.message)
+    row |= task_object(body)
+    row |= celery_object(body)
     if isinstance(message, Listed):
         row |= {
-            "due": clock.time(message.due_ms),
-            "taken": clock.time(message.taken_ms),
+            "due": clock.time(message.due_ms),  # when its delay or its lease ends
+            "taken": clock.time(message.taken_ms),  # when its lease began
             "consumer": printable(message.consumer),
         }
     return row

@@ -22,7 +22,7 @@ _COLUMNS = ("ready", "leased", "delayed", "behind", "dead_letters")
 _DEAD = b".dead"  # dead letters are not expected to have consumers
 _ACTIVE_S = 60  # a queue has consumers for this long after a message was done
 # The statistics of a queue that the leader does not list.
-_UNUSED: Object = {"rates": dict.fromkeys(RATED, 0.0), **dict.fromkeys(QUEUE_COLUMNS, 0)}
+_IDLE_STATISTICS: Object = {"rates": dict.fromkeys(RATED, 0.0), **dict.fromkeys(QUEUE_COLUMNS, 0)}
 
 
 def path_of(name: bytes) -> str:
@@ -39,8 +39,10 @@ async def list_queues(
     stream: Stream, limit: int, order: str, find: str, backlog: bool, after: str
 ) -> Object:
     """Return a page of the queues whose names contain `find`, sorted by the column `order`. With
-    `backlog`, only queues with ready messages are listed. `after` is the previous page's `more`.
-    Raises MalformedError if it is not."""
+    `backlog`, only queues with ready messages are listed.
+
+    The result's field "more" is a cursor, to be passed as `after` for the next page. Raises
+    MalformedError if `after` is neither empty nor such a cursor."""
     await stream.leader()  # raises at once if there is no leader
     previous_queue = None
     if after:
@@ -65,12 +67,12 @@ async def list_queues(
     return {
         "time": page["time"],
         "count": page["all_queues"].get("queues") or 0,
-        "behind": page["all_queues"].get("behind") or 0,
+        "behind": page["all_queues"].get("behind") or 0,  # messages that wait in a group
         "queues": [
             _row(queue, period) | {"celery": name_of(queue) in celery_queues} for queue in shown
         ],
-        "lines": period.axis(),
-        "totals_since": _totals_since(stream),
+        "lines": period.axis(),  # the time axis that the rows' plots share
+        "totals_since": _counters_start_time(stream),
         "more": cursor,
     }
 
@@ -94,12 +96,13 @@ def name_of(queue: Object) -> bytes:
 
 
 def _row(queue: Object, period: Period) -> Object:
-    """Return a queue's row in the list, with the lines of its small plots."""
+    """Return a queue's row in the list, with two small plots over the time span `period`."""
     name = name_of(queue)
     points = period.points(name)
     lines = {
+        # The number of ready messages in each step, or None for a step without a point.
         "line": [point and point.ready for point in points],
-        "out_line": period.rates(points, "out"),
+        "out_line": period.rates(points, "out"),  # acknowledgements per second
     }
     return (
         {"name": queue["queue"], "path": path_of(name)}
@@ -109,15 +112,14 @@ def _row(queue: Object, period: Period) -> Object:
     )
 
 
-def _activity(queue: Object, line: list[Point | None]) -> Object:
-    """Return the figures that both the list of queues and a queue's own view show. `line` has the
-    points of the queue's plot."""
+def _activity(queue: Object, plot_points: list[Point | None]) -> Object:
+    """Return the figures that both the list of queues and a queue's own view show."""
     rates = queue["rates"]
     return {
         "in": rates["enqueued"],
         "out": rates["acknowledged"],
-        "failing": rates["returned"],
-        "pool": _consumer_state(queue, rates, line),
+        "failing": rates["returned"],  # leases per second that were nacked or have expired
+        "pool": _consumer_state(queue, rates, plot_points),  # the state of its consumers
         "paused": bool(queue["paused"]),
         "waiting": queue["waiting"],
         "oldest_ready_ms": queue["oldest_ready_ms"],
@@ -129,17 +131,20 @@ def _activity(queue: Object, line: list[Point | None]) -> Object:
 def _celery_queues(stream: Stream) -> set[bytes]:
     """Return the queues that Celery workers serve. The dashboard marks them, because Celery also
     acknowledges failed tasks, so their counters do not tell failures from successes."""
-    if stream.report is None or stream.report.look.figures is None:
+    if stream.report is None:
         return set()
-    return set(map(to_bytes, stream.report.look.figures.celery_queues()))
+    task_statistics = stream.report.look.figures  # published by worker pools
+    if task_statistics is None:  # the poll found no leader, or the cluster has no keys
+        return set()
+    return set(map(to_bytes, task_statistics.celery_queues()))
 
 
-def _consumer_state(queue: Object, rates: Object, line: list[Point | None]) -> str | None:
-    """Return the state of a queue's consumers: "idle", "busy", "active", or "none" for a backlog
-    without a consumer. Return None if there is neither such a backlog nor a sign of a consumer.
+def _consumer_state(queue: Object, rates: Object, plot_points: list[Point | None]) -> str | None:
+    """Return the state of a queue's consumers, or None if nothing can be said about them.
 
-    A consumer that uses plain dequeues holds no lease, so only its deliveries reveal it. The state
-    is then "active"."""
+    "idle" means that some wait for a message, and "busy" that some hold a lease. "active" means
+    that messages were recently delivered or acknowledged, which is the only sign of a consumer that
+    uses plain dequeues. "none" means that ready messages lack a consumer."""
     if queue["waiting"]:
         return "idle"
     if queue["leased"]:
@@ -151,7 +156,7 @@ def _consumer_state(queue: Object, rates: Object, line: list[Point | None]) -> s
     if not queue["ready"]:
         return None
     # Look for an acknowledgement (`out`) in the plot's points of the last _ACTIVE_S seconds.
-    recent_points = line[-(_ACTIVE_S // STEPS[0]) :]
+    recent_points = plot_points[-(_ACTIVE_S // STEPS[0]) :]
     if any(point and point.out for point in recent_points):
         return "active"
     is_rate_known = rates["delivered"] is not None
@@ -160,7 +165,7 @@ def _consumer_state(queue: Object, rates: Object, line: list[Point | None]) -> s
     return None
 
 
-def _totals_since(stream: Stream) -> float | None:
+def _counters_start_time(stream: Stream) -> float | None:
     """Return the Unix time from which the queues' totals count, which is when the leader's process
     started. Return None if they count since the cluster began, or if there is no leader."""
     report = stream.report
@@ -175,10 +180,15 @@ def _totals_since(stream: Stream) -> float | None:
 
 async def figures(stream: Stream, name: bytes) -> Object:
     """Return the figures of one queue that come from the leader's statistics."""
-    page = await stream.observer.queues(1, "name", prefix=name.decode("utf-8", "surrogateescape"))
-    statistics = next((queue for queue in page["queues"] if name_of(queue) == name), _UNUSED)
+    # The leader cannot look up one name, but the exact name sorts first among those with this
+    # prefix.
+    prefix = name.decode("utf-8", "surrogateescape")
+    page = await stream.observer.queues(count=1, order="name", prefix=prefix)
+    statistics = next(
+        (queue for queue in page["queues"] if name_of(queue) == name), _IDLE_STATISTICS
+    )
     points = Period(stream.rings, STEPS[0]).points(name)
     return _activity(statistics, points) | {
-        "totals_since": _totals_since(stream),
+        "totals_since": _counters_start_time(stream),  # for the counts, such as "acknowledged"
         "celery": name in _celery_queues(stream),
     }

@@ -6,8 +6,9 @@ cannot list messages, the results have `limited` and only the first messages.
 
 `call` is the HTTP request, with its path parameters in `names` and its query parameters in `given`.
 `stream` polls the cluster for all dashboards, and `stream.report` is its newest poll. A dead
-letter's `origin` is the queue that it came from. `queue.inspect` returns messages, and the
-*replicated time*: the cluster's own clock, in ms.
+letter's `origin` is the queue that it came from. `queue.inspect(limit, leader)` returns the
+*replicated time*, which is the cluster's own clock in ms, and a page of messages. With `preview=1`
+it reads only one byte of each body. An *envelope* holds the SQS attributes before a body.
 """
 
 import asyncio
@@ -71,18 +72,18 @@ async def _if_supported(listing: Awaitable[_T]) -> _T | None:
         return None
 
 
-def _current_ms(stream: Stream, entry_ms: int) -> int:
-    """Estimate the current replicated time. `entry_ms` is the time of the last log entry, which is
-    old if the cluster is idle. So also take the time in the leader's latest statistics, add their
-    age, and return the later of the two."""
+def _current_ms(stream: Stream, last_entry_ms: int) -> int:
+    """Estimate the current replicated time. `last_entry_ms` is the time of the last log entry,
+    which is old if the cluster is idle. So also take the time in the leader's latest statistics,
+    add their age, and return the later of the two."""
     report = stream.report
     if report is None or not report.leader:
-        return entry_ms
+        return last_entry_ms
     reported_ms = report.leader.numbers.get("replicated_ms")
     if reported_ms is None:
-        return entry_ms
+        return last_entry_ms
     report_age_ms = int(1000 * (time.time() - report.moment.time))
-    return max(entry_ms, reported_ms + report_age_ms)
+    return max(last_entry_ms, reported_ms + report_age_ms)
 
 
 def dead_queue(call: Call, name: bytes, description: Description) -> AsyncQueue | None:
@@ -121,12 +122,13 @@ async def get_queue(call: Call) -> Response:
         first_ready = list(page)
         listed_counts = {tab: page.by_state[tab] for tab in listed_counts}
     idle_s = 0.0  # the time since the last log entry
-    # This older form of `inspect` works on all nodes, and returns the time of the last log entry.
-    # That time is needed to tell whether a rate limit still holds messages back.
-    if not listing or description.bound == Bound.RATE:
-        entry_ms, first_ready = await queue.inspect(1, leader)
-        if entry_ms:
-            idle_s = (_current_ms(stream, entry_ms) - entry_ms) / 1000
+    is_rate_limited = description.bound == Bound.RATE  # as of the last log entry
+    if not listing or is_rate_limited:
+        # Without options, `inspect` sends another operation, which older nodes know too. It returns
+        # the time of the last log entry, which shows whether the rate limit still applies.
+        last_entry_ms, first_ready = await queue.inspect(1, leader)
+        if last_entry_ms:
+            idle_s = (_current_ms(stream, last_entry_ms) - last_entry_ms) / 1000
 
     dead = dead_queue(call, name, description)
     dead_letters = 0
@@ -137,19 +139,21 @@ async def get_queue(call: Call) -> Response:
         unlisted = dead_description.leased + dead_description.delayed + dead_description.behind
         dead_link = _link(dead) | {"count": dead_letters, "unlisted": unlisted}
 
-    leader_numbers: Mapping[str, int] = {}
+    leader_statistics: Mapping[str, int] = {}
     if stream.report and stream.report.leader:
-        leader_numbers = stream.report.leader.numbers
-    jobs = await jobs_object(call.client, queue.name, description, leader, leader_numbers, idle_s)
+        leader_statistics = stream.report.leader.numbers
+    groups_limits_and_schedules = await jobs_object(
+        call.client, queue.name, description, leader, leader_statistics, idle_s
+    )
     holds_dead = any(message.origin for message in first_ready)
-    document = jobs | queue_figures | _link(queue)
+    document = groups_limits_and_schedules | queue_figures | _link(queue)
     document |= {
         "now": time.time(),
         "configured": description.configured,
         "ready": description.ready,
         "leased": description.leased,
         "delayed": description.delayed,
-        "waiting": description.waiting,
+        "waiting": description.waiting,  # consumers; the tab of that name counts messages
         "dead_letters": dead_letters,
         "limited": not listing,
         "paused": bool(description.settings.get(Setting.PAUSED)),
@@ -157,13 +161,13 @@ async def get_queue(call: Call) -> Response:
             "ready": description.ready,
             "running": description.leased,
             **listed_counts,
-            "behind": description.behind,
+            "behind": description.behind,  # messages that wait for their turn in a group
             "dead": dead_letters,
         },
         "settings": _settings_object(description, queue.name),
         "dead": dead_link,
         "holds_dead": holds_dead,
-        "owner": None,
+        "owner": None,  # set below
     }
     # If the queue has a dead letter or no ready message, it may be another queue's dead-letter
     # queue. That other queue is its `owner`.
@@ -207,6 +211,7 @@ def _selection(call: Call) -> Selection:
         find=given.get("find", ""),
         reason=given.get("reason", ""),
         origin=given.get("origin", b""),
+        # Leave out messages that were enqueued or failed after this replicated time. 0: no limit.
         until_ms=given.get("until", 0),
         group=given.get("group", b""),
         task=given.get("task", ""),
@@ -243,13 +248,13 @@ async def list_messages(call: Call) -> Response:
     rows = await asyncio.gather(
         *(_message_row(call, queue, message, clock) for message in messages)
     )
-    if selection.task:
+    if selection.task:  # the jobs of one task are listed, so show each as `task(arguments)`
         for row, message in zip(rows, messages, strict=True):
             row["task"] = selection.task
             row["call"] = f"{selection.task}({stored_call(message.message).arguments})"
     other_tab = None
     if not after:  # only on the first page
-        other_tab = await _other_tab_with_id(call, selection, leader)
+        other_tab = await _other_tab_with_searched_id(call, selection, leader)
     return answers.document(
         {
             "queue": _link(queue),
@@ -257,21 +262,24 @@ async def list_messages(call: Call) -> Response:
             "total": selected.total,
             "share": selected.share,  # the fraction of the tab that an unfinished search examined
             "messages": rows,
-            "elsewhere": other_tab,
+            "elsewhere": other_tab,  # if the search text is the id of a message in that tab
         }
     )
 
 
 async def _message_row(call: Call, queue: AsyncQueue, message: Listed, clock: Clock) -> Object:
     """Return a message's row. For a waiting workflow, `waits` says what the workflow waits for,
-    because its due time is only the time of its next check."""
+    because its due time is only the time of its next check. `clock` converts the message's
+    timestamps."""
     row = message_object(message, clock)
-    now = time.time()
-    if message.waiting and task_object(message.message):  # a call that was released with a delay
+    now = time.time()  # the steps of a workflow have Unix times
+    body = message.message
+    is_waiting_job = message.waiting and task_object(body)  # released with a delay; names a task
+    if is_waiting_job:
         job = JobKeys(queue.name, message.id)
-        unstarted = await perform(call.client, lambda _: unstarted_of(job))
-        if unstarted:  # the job waits because a worker could not start it
-            row["waits"] = unstarted.text
+        start_failure = await perform(call.client, lambda _: unstarted_of(job))
+        if start_failure:  # the job waits because a worker could not start it
+            row["waits"] = start_failure.text
             return row
         waits = await perform(call.client, lambda _: waits_of(job, now))
         if waits is None:  # the job has no steps that can be read
@@ -284,20 +292,22 @@ async def _message_row(call: Call, queue: AsyncQueue, message: Listed, clock: Cl
 async def _first_messages(stream: Stream, queue: AsyncQueue, tab: str, leader: str) -> list[Object]:
     """Return the rows that older nodes can list for a tab: the first leases or the first ready
     messages. The other tabs stay empty."""
+    # These reads return the time of the last log entry. That is old on an idle cluster, so
+    # `_current_ms` estimates the present.
     if tab == "running":
-        entry_ms, leases = await queue.leases(_SHOWN, leader)
-        return [lease_object(lease, Clock(_current_ms(stream, entry_ms))) for lease in leases]
+        last_entry_ms, leases = await queue.leases(_SHOWN, leader)  # without the bodies
+        return [lease_object(lease, Clock(_current_ms(stream, last_entry_ms))) for lease in leases]
     if STATES[tab] == "ready":  # also the tab of dead letters, which are ready in their queue
-        entry_ms, messages = await queue.inspect(_SHOWN, leader)
-        clock = Clock(_current_ms(stream, entry_ms))
+        last_entry_ms, messages = await queue.inspect(_SHOWN, leader)
+        clock = Clock(_current_ms(stream, last_entry_ms))
         return [message_object(without_envelope(message), clock) for message in messages]
     return []
 
 
-async def _other_tab_with_id(call: Call, selection: Selection, leader: str) -> str | None:
-    """If the search text is the id of a message in another tab, return that tab. Otherwise return
-    None."""
-    if selection.id is None or selection.group:
+async def _other_tab_with_searched_id(call: Call, selection: Selection, leader: str) -> str | None:
+    """If the user searches for a message id, and that message is in another tab, return that tab.
+    Otherwise return None. A listing of one group's messages gets no such hint."""
+    if selection.id is None or selection.group:  # `id` is the search text, if that is a number
         return None
     tab = None
     _, page = await call.queue.inspect(1, leader, id=selection.id, preview=1)
@@ -324,10 +334,11 @@ async def list_ids(call: Call) -> Response:
     leader = await stream_of(call).leader()
     queue = await _queue_of_tab(call, selection.tab, leader)
     if not selection.until_ms:
-        now_ms, _ = await queue.inspect(1, leader, state="ready", preview=1)
+        now_ms, _ = await queue.inspect(1, leader, state="ready", preview=1)  # only for the time
         selection = selection._replace(until_ms=now_ms)
     after = call.given.get("after") or None
-    limit = REQUESTS_MAX * PAGE_MAX + 1  # more than one call of `select` can read
+    # Get as many ids as possible. `select` cannot reach this limit, so it uses all its requests.
+    limit = REQUESTS_MAX * PAGE_MAX + 1
     selected = await select(queue, leader, selection, after, limit)
     origins = Counter(message.origin for message in selected.messages if message.origin)
     return answers.document(
@@ -335,7 +346,7 @@ async def list_ids(call: Call) -> Response:
             "queue": _link(queue),
             "after": selected.after,
             "until": selection.until_ms,
-            "share": selected.share,
+            "share": selected.share,  # the fraction of the tab that an unfinished step examined
             "ids": [message.id for message in selected.messages],
             "origins": [[printable(name), count] for name, count in origins.items()],
         }
@@ -359,18 +370,20 @@ async def get_message(call: Call) -> Response:
     parse_id = number_up_to(U64_MAX)
     message_id = parse_id(call.names["id"].decode(errors="replace"))
     leader = await stream.leader()
-    listing = await _if_supported(queue.inspect(1, leader, id=message_id))
+    by_id = await _if_supported(queue.inspect(1, leader, id=message_id))
+    has_older_nodes = not by_id
     # Older nodes cannot look up an id, so the message has to be among the first ready ones.
-    now_ms, messages = listing or await queue.inspect(_SHOWN, leader)
+    now_ms, messages = by_id or await queue.inspect(_SHOWN, leader)
     message = next((candidate for candidate in messages if candidate.id == message_id), None)
     if message is None:
         raise Problem(404, f"Message {message_id} is no longer in this queue.")
-    if not listing:
+    if has_older_nodes:  # they return the time of the last log entry, which may be old
         now_ms = _current_ms(stream, now_ms)
     clock = Clock(now_ms)
+    body = without_envelope(message).message
     return answers.document(
         {
-            "text": printable(without_envelope(message).message),
+            "text": printable(body),
             "history": [event_object(event, clock) for event in message.history],
         }
     )

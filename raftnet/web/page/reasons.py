@@ -20,7 +20,7 @@ KINDS_MAX = 1_000  # the most types, and patterns without a type, that are count
 GROUPS_MAX = 50  # the most groups that are reported
 _GAP = "…"  # replaces the variable parts of a reason in its pattern
 _NO_REASON = "No failure was recorded."
-_NAMES: dict[int, str] = {
+_DEFAULT_TEXTS: dict[int, str] = {
     Reason.LEASE_EXPIRED: "The lease expired.",
     Reason.NACKED: "The consumer returned the message (nack).",
     Reason.REJECTED: "The consumer rejected the message.",
@@ -37,7 +37,7 @@ _NOT_LITERAL = re.compile(rf"{_GAP}|\\(?:x[0-9a-f]{{2}})?")
 
 def reason_of(event: Event) -> str:
     """Return an event's text, or else the name of its reason."""
-    return printable(event.text) or _NAMES.get(event.reason, f"Reason {event.reason}.")
+    return printable(event.text) or _DEFAULT_TEXTS.get(event.reason, f"Reason {event.reason}.")
 
 
 def last_reason(message: Inspected) -> str:
@@ -64,10 +64,11 @@ def search_text(key: str) -> bytes:
     """Return a text that a search finds in all messages of a group, so that the node can skip most
     others. It is empty if there is no such text."""
     _, _, label = key.partition(":")
-    # These labels come from this module, so no message contains them.
-    if label in (_NO_REASON, *_NAMES.values()) or label.startswith("Reason "):
+    # This module makes up a text for a failure that has none. No message contains such a text.
+    if label in (_NO_REASON, *_DEFAULT_TEXTS.values()) or label.startswith("Reason "):
         return b""
-    # A label may contain gaps and escapes, which the stored reasons do not. Split it at those.
+    # The stored reasons contain neither a pattern's "…" nor escapes such as \xff. So split the
+    # label at those.
     longest_literal = max(_NOT_LITERAL.split(label), key=len)
     return longest_literal.encode("utf-8", "surrogateescape")[:255]  # the limit of a search text
 
@@ -107,22 +108,26 @@ class Reasons:
 
     def __init__(self) -> None:
         self.total = 0
-        self._kinds: dict[str, _Group] = {}
+        self._top_groups: dict[str, _Group] = {}
 
     def add(self, reasons: Counter[str]) -> None:
-        """Count these reasons."""
+        """Count these reasons. Each is added to its largest group, its type or else its pattern,
+        which also keeps the counts of the smaller groups within it. Once there are KINDS_MAX such
+        groups, a reason that needs a new one counts only in `total`."""
         self.total += reasons.total()
         for reason, count in reasons.items():
-            kind, *keys = keys_of(reason)  # the key of its largest group, and of the smaller ones
-            if kind in self._kinds or len(self._kinds) < KINDS_MAX:
-                self._kinds.setdefault(kind, _Group()).add(keys, count)
+            top_key, *smaller_keys = keys_of(reason)
+            if top_key in self._top_groups or len(self._top_groups) < KINDS_MAX:
+                self._top_groups.setdefault(top_key, _Group()).add(smaller_keys, count)
 
     def groups(self) -> list[Object]:
         """Return the groups with the highest counts, the highest first. A group is `merged` if it
         stands for a pattern or a type, and not for one exact text."""
         counts: list[tuple[str, int]] = []
-        for key, kind in self._kinds.items():
-            counts += kind.counts(key).items()
+        for key, top_group in self._top_groups.items():
+            # A top group is a type or a pattern. It is reported as its smaller groups, or under its
+            # own key if it has too many of those.
+            counts += top_group.counts(key).items()
         counts.sort(key=lambda pair: (-pair[1], pair[0]))  # by falling count, then by key
         return [
             {

@@ -3,9 +3,9 @@
 Nodes can neither search nor count schedules, so all dashboards share one listing of each shard. It
 is read from the leader's own state, and less often if that takes long.
 
-A *shard* is one cluster of a sharded store, and has its own `service`. A service's `page`, also
-called its `stream`, polls that cluster for all dashboards. `call` is the HTTP request. A *tick* is
-one due time of a schedule.
+A *shard* is one cluster of a sharded store, and has its own `service`. A service's `Stream` polls
+that cluster for all dashboards, and `stream.report` is its newest poll. `call` is the HTTP request.
+A *tick* is one due time of a schedule.
 """
 
 import asyncio
@@ -31,8 +31,8 @@ from raftnet.web.page.routing import number_up_to, stream_of
 from raftnet.web.page.stream import Stream
 
 SHOWN = 100  # schedules per page
-_REST_MAX_S = 5.0  # the longest pause after a slow listing
-_READ_S = 10.0  # after this time, a leader counts as unreachable
+_PAUSE_MAX_S = 5.0  # the longest pause after a slow listing
+_READ_TIMEOUT_S = 10.0  # after this time, a leader counts as unreachable
 _WAIT_S = 2.0  # the wait for one shard of a store, so that it does not delay the others
 
 
@@ -51,11 +51,13 @@ async def _listing(call: Call, shard: int) -> _Listing:
     service = call.service
     wait_s = inf
     if shard:
+        # `get` returns None for the shard that this service itself is connected to.
         service = await call.service.shards.get(shard) or call.service
-        wait_s = _WAIT_S
-    assert service.page is not None
-    shared = _READS.setdefault(service.page, SharedRead(_READ_S, _REST_MAX_S))
-    listing = await shared.get(partial(_read, service.page, service.client), wait_s)
+        wait_s = _WAIT_S  # a slow shard must not delay the schedules of the others
+    stream = service.page
+    assert stream is not None
+    shared = _READS.setdefault(stream, SharedRead(_READ_TIMEOUT_S, _PAUSE_MAX_S))
+    listing = await shared.get(partial(_read, stream, service.client), wait_s)
     if isinstance(listing, str):  # the text of an error
         return _Listing(None)
     return listing
@@ -63,14 +65,16 @@ async def _listing(call: Call, shard: int) -> _Listing:
 
 async def _read(stream: Stream, client: AsyncClient) -> _Listing:
     """Read all schedules from the leader, unless its statistics show that there are none."""
-    leader = await stream.leader()
-    statistics = stream.report and stream.report.leader  # from the newest poll, if any
-    if not statistics:
-        return _Listing(await client.schedules(None, leader))
-    late_max_s = statistics.numbers.get("schedule_late_ms", 0) / 1000
-    if not statistics.numbers.get("schedules"):  # nodes that are too old for schedules count none
+    leader_address = await stream.leader()
+    leader_statistics = stream.report and stream.report.leader  # from the newest poll, if any
+    if not leader_statistics:
+        return _Listing(await client.schedules(None, leader_address))
+    # How late the most overdue schedule is, as the leader measures it.
+    late_max_s = leader_statistics.numbers.get("schedule_late_ms", 0) / 1000
+    # Nodes that are too old for schedules count none.
+    if not leader_statistics.numbers.get("schedules"):
         return _Listing([], late_max_s)
-    return _Listing(await client.schedules(None, leader), late_max_s)
+    return _Listing(await client.schedules(None, leader_address), late_max_s)
 
 
 def schedules_object(
@@ -83,11 +87,13 @@ def schedules_object(
     clicks."""
     find = find.casefold()
     late_count = 0
-    # By queue and name, because a schedule that is moving may be in the listings of two shards.
+    # A schedule that is moving may be in the listings of two shards, so use a dict to list it once.
     matches = {}
     for shard, listing in listings.items():
         for schedule in listing.schedules or ():
-            if listing.late_max_s and lateness_s(schedule, listing.late_max_s):
+            # `late_max_s` is 0 if the leader reports no overdue schedule at all.
+            is_overdue = listing.late_max_s and lateness_s(schedule, listing.late_max_s)
+            if is_overdue:
                 late_count += 1
             elif only_late:
                 continue
@@ -119,7 +125,7 @@ async def get_schedules(call: Call) -> Response:
     stream = stream_of(call)
     given = call.given
     if stream.report is None:
-        await stream.newest()  # finds out whether the cluster is a shard
+        await stream.newest()  # the first poll also fills in the map, if the cluster is a shard
     shard_map = call.service.store.map
     shards = [0]  # an unsharded cluster
     if shard_map:

@@ -2,8 +2,8 @@
 
 *Figures* are the statistics that worker pools publish about their tasks. Their `gaps` are sentences
 that say what could not be read. A *shard* is one cluster of a sharded store, and has its own
-`service`. A service's `page`, also called its `stream`, polls that cluster for all dashboards.
-`call` is the HTTP request.
+`service`. A service's `Stream` polls that cluster for all dashboards, and `stream.report` is its
+newest poll. `call` is the HTTP request.
 """
 
 import asyncio
@@ -33,19 +33,22 @@ async def _figures(call: Call, shard: int) -> Figures:
     try:
         service = call.service
         if shard:
+            # `get` returns None for the shard that this service itself is connected to.
             service = await call.service.shards.get(shard) or call.service
-        assert service.page is not None
-        async with asyncio.timeout(2 * _WAIT_S):
-            return await service.observer.figures(await service.page.leader(), _WAIT_S)
+        stream = service.page
+        assert stream is not None
+        async with asyncio.timeout(2 * _WAIT_S):  # to find the leader, and then to read from it
+            return await service.observer.figures(await stream.leader(), _WAIT_S)
     except (Problem, TimeoutError):
         return Figures(gaps=[gap(shard, "no leader answers")])
 
 
 async def get_tasks(call: Call) -> Response:
-    """Return the tasks, the longest running jobs, and what is missing."""
+    """Return the tasks, the longest running jobs, and the reasons why the figures may be
+    incomplete."""
     stream = stream_of(call)
     if stream.report is None:
-        await stream.newest()  # finds out whether the cluster is a shard
+        await stream.newest()  # the first poll also fills in the map, if the cluster is a shard
     shard_map = call.service.store.map
     shards = [0]  # an unsharded cluster
     if shard_map:
@@ -53,7 +56,7 @@ async def get_tasks(call: Call) -> Response:
     figures_of_shards = await asyncio.gather(*(_figures(call, shard) for shard in shards))
 
     figures = Figures()
-    links: dict[str, Object] = {}  # by queue
+    links: dict[str, Object] = {}  # the hyperlink to each queue's view, by queue
     for shard, shard_figures in zip(shards, figures_of_shards):
         figures.add(shard_figures)
         celery_queues = shard_figures.celery_queues()

@@ -5,11 +5,11 @@ or has a *wait*, which is a request that waits for a message. Between two short 
 neither. So a *survey*, which reads the leases and waits of the active queues, remembers the
 consumers of earlier surveys for a while.
 
-All dashboards share one survey. It reads a bounded number of queues, leases and waits from the
-leader's own state, which writes no log entry. After a slow survey, the next one starts later.
+All dashboards share their surveys. A survey reads a bounded number of queues, leases and waits from
+the leader's own state, which writes no log entry. After a slow survey, the next one starts later.
 
 An *activity* is one consumer's leases and waits in one queue, and a *reading* is all leases and
-waits of one queue. A consumer is "named", unless it stands for waits whose consumers are unknown.
+waits of one queue. A consumer's kind is "named", unless it stands for a whole group of waits.
 `stream` polls the cluster for all dashboards, and `stream.report` is its newest poll.
 """
 
@@ -49,7 +49,8 @@ QUEUES_MAX = 100  # a survey reads this many queues with leases, and this many w
 READ_MAX = 2_000  # a survey reads this many leases, and this many waits
 _QUEUE_READ_MAX = 1_000  # the most leases or waits of one queue that a listing can return
 CONSUMERS_SHOWN = 100
-MESSAGES_SHOWN = 10  # a consumer's row shows this many messages, and this many queues
+MESSAGES_SHOWN = 10  # in a consumer's row
+_QUEUES_SHOWN = 10  # in a consumer's row
 BETWEEN_JOBS_S = 10  # an unseen consumer stays busy this long, if its queue is active
 REMEMBERED_S = 30  # how long an unseen consumer stays in the view
 _JUST_ENDED_S = 3  # a shorter job without a lease has probably ended since its report
@@ -103,14 +104,14 @@ class Survey:
     """The consumers of the queues whose names contain `part`."""
 
     def __init__(self, part: str = "") -> None:
-        self.time = 0.0
+        self.time = 0.0  # when the survey was last read, in seconds since 1970
         self.consumers: Activities = {}
         # Deliveries per second, by queue: at this moment, and the averages that the view shows.
         self.rates: dict[bytes, float] = {}
         self.steady_rates: dict[bytes, float] = {}
         self.paused: set[bytes] = set()
         self.left_out = {"leased": 0, "waiting": 0}  # the leases and waits beyond the read limits
-        self.is_old = False  # the cluster has older nodes
+        self.is_old = False  # some nodes run a version that cannot list waits or leased bodies
         self._part = part
         self._last_seen: dict[bytes, float] = {}  # when each queue last had a consumer
         self._lock = asyncio.Lock()
@@ -130,21 +131,22 @@ class Survey:
     async def _read(self, stream: Stream, client: AsyncClient, leader: str) -> None:
         """Read the leases and waits of the active queues from the leader, and store the result."""
         # One page has the queues with the most leases, and the other those with the most waits.
-        columns = list(self.left_out)  # "leased" and "waiting"
+        columns = ["leased", "waiting"]
         pages = await asyncio.gather(
             *(stream.observer.queues(QUEUES_MAX, column, part=self._part) for column in columns)
         )
         statistics = _statistics_by_name(pages)
-        rates = _delivery_rates(statistics, "momentary_rates")
+        momentary_rates = _delivery_rates(statistics, "momentary_rates")  # since the previous query
 
         # The statistics are up to a second old, so a queue that showed only leases may have waits
         # by now, or the reverse. Therefore read both from every active queue.
-        active = self._active_queues(statistics, rates)
-        is_old = False
+        active = self._active_queues(statistics, momentary_rates)
+        has_older_nodes = False
         if active:
             any_queue = next(iter(active))
-            is_old = await _has_older_nodes(client, any_queue, leader)
-        limits = {}  # how many leases or waits to read, by column and queue
+            has_older_nodes = await _has_older_nodes(client, any_queue, leader)
+        # A survey reads at most READ_MAX leases, and as many waits. Give each queue its share.
+        limits = {}  # by column and queue
         for column in columns:
             limits[column] = shares({name: queue[column] or 0 for name, queue in active.items()})
 
@@ -152,7 +154,7 @@ class Survey:
         reads = []
         for name, queue in active.items():
             leases_max = limits["leased"][name]
-            if is_old:
+            if has_older_nodes:
                 waiting = queue["waiting"] or 0
                 read = _read_queue_on_older_nodes(stream, client, leader, name, leases_max, waiting)
             else:
@@ -160,29 +162,30 @@ class Survey:
             reads.append(read)
         results = await asyncio.gather(*reads)
 
-        self.rates = rates
-        self.is_old = is_old
-        self.steady_rates = _delivery_rates(statistics, "rates")
+        self.rates = momentary_rates
+        self.is_old = has_older_nodes
+        self.steady_rates = _delivery_rates(statistics, "rates")  # recent averages
         self.paused = {name for name, queue in statistics.items() if queue["paused"]}
         readings = dict(zip(active, results, strict=True))
         if stream.report and stream.report.look.figures:
+            # Worker pools also report running jobs that have no lease.
             _add_unleased_jobs(readings, stream.report.look.figures, now)
         self.note(now, readings)
         for column, page in zip(columns, pages, strict=True):
             self.left_out[column] = _count_left_out(column, page, active, limits[column])
 
     def _active_queues(
-        self, statistics: dict[bytes, Object], rates: dict[bytes, float]
+        self, statistics: dict[bytes, Object], delivery_rates: dict[bytes, float]
     ) -> dict[bytes, Object]:
         """Return the statistics of the queues that have leases, waits, deliveries or a remembered
         consumer."""
         remembered: set[bytes] = set()
         for activities in self.consumers.values():
-            remembered.update(activities)
+            remembered.update(activities.keys())  # the names of its queues
         return {
             name: queue
             for name, queue in statistics.items()
-            if queue["leased"] or queue["waiting"] or rates[name] or name in remembered
+            if queue["leased"] or queue["waiting"] or delivery_rates[name] or name in remembered
         }
 
     def note(self, now: float, queues: dict[bytes, Reading]) -> None:
@@ -192,15 +195,17 @@ class Survey:
         for queue, (leases, waits) in queues.items():
             for consumer, held in leases:
                 consumers[consumer][queue].held.append(held)
-            waiting_consumers = _count_waiting_consumers(waits)
+            waiter_count = _count_waiting_consumers(waits)
             for consumer, count in waits.items():
                 activity = consumers[consumer][queue]
                 activity.waits = count
-                # Waiting consumers take turns. With a delivery per second for each, all are busy.
-                activity.is_served = self.rates.get(queue, 0) >= waiting_consumers
+                # Consumers take turns. If each gets a message per second, then it is waiting only
+                # between two short jobs, and counts as busy.
+                deliveries_per_s = self.rates.get(queue, 0)
+                activity.is_served = deliveries_per_s >= waiter_count
 
-        for seen, consumer, queue in self._recently_seen(now):
-            consumers[consumer].setdefault(queue, Activity(seen))
+        for seen_at, consumer, queue in self._recently_seen(now):
+            consumers[consumer].setdefault(queue, Activity(seen_at))
         self.time = now
         self.consumers = dict(consumers)
 
@@ -238,11 +243,12 @@ class Survey:
         return "absent"
 
     def merged(self, wider: "Survey") -> "Survey":
-        """Return a copy that also has the consumers and queues of a wider survey."""
+        """Return a copy of this survey, with the consumers and queues of `wider` added. `wider`
+        covers more queues. Where both have data for a queue, this survey's data is used."""
         both = copy.copy(self)
-        both.rates = wider.rates | self.rates
+        both.rates = wider.rates | self.rates  # the momentary rates of deliveries
         both._last_seen = wider._last_seen | self._last_seen
-        both.steady_rates = wider.steady_rates | self.steady_rates
+        both.steady_rates = wider.steady_rates | self.steady_rates  # their recent averages
         both.paused = wider.paused | self.paused
         both.consumers = dict(wider.consumers)
         for consumer, activities in self.consumers.items():
@@ -271,8 +277,10 @@ def _count_left_out(
     column: str, page: Object, active: dict[bytes, Object], limits: dict[bytes, int]
 ) -> int:
     """Return how many leases or waits a survey did not read because of its limits. `column` is
-    "leased" or "waiting", and `page` has the queues with the highest numbers in that column.
-    `limits` says how many were read at most from each `active` queue."""
+    "leased" or "waiting".
+
+    `page` has the queues with the highest numbers in that column. `active` has the queues that the
+    survey read, and `limits` the most leases or waits that it read from each."""
     total = page["all_queues"].get(column) or 0
     read_count = 0
     is_any_queue_cut = False
@@ -281,8 +289,10 @@ def _count_left_out(
         read_count += min(count, limits[name])
         if count > limits[name]:
             is_any_queue_cut = True
-    # If the page is full and even its last queue has some, further queues may have some too.
+    # If the page is full and even its last queue has a count above 0, so may further queues.
     may_have_more_queues = len(page["queues"]) == QUEUES_MAX and page["queues"][-1][column]
+    # `total` also includes queues that a survey skips on purpose, such as Celery's own. So report
+    # the difference only if a limit was really reached.
     if is_any_queue_cut or may_have_more_queues:
         return max(0, total - read_count)
     return 0
@@ -301,22 +311,22 @@ def _count_waiting_consumers(waits: Counter[Consumer]) -> int:
 
 
 def _add_unleased_jobs(readings: dict[bytes, Reading], figures: Figures, now: float) -> None:
-    """Add to `readings` the jobs that keep a worker busy without a lease: those that were purged,
-    and the tasks that Celery acknowledges at their start. They are found in `figures`, the
-    statistics that worker pools publish."""
+    """Add to `readings` the jobs that keep a worker busy without a lease: those that were purged or
+    have lost their lease, and the tasks that Celery acknowledges at their start. They are found in
+    `figures`, the statistics that worker pools publish."""
     leased_jobs = set()
     for leases, _ in readings.values():
         for consumer, held in leases:
             leased_jobs.add((consumer, held.id))
 
-    for name, pool, _ in figures.records:
-        queue = to_bytes(name)
+    for queue_name, pool, _ in figures.records:
+        queue = to_bytes(queue_name)
         consumer = Consumer("named", pool.name.encode())
         for job in pool.running:
             if (consumer, job.id) in leased_jobs:
                 continue
-            # A short job without a lease has probably just ended, unless its pool says that it has
-            # lost the lease.
+            # A short job without a lease has probably just ended. Include it only if the pool
+            # reports its lease as lost.
             if job.seconds > _JUST_ENDED_S or job.state == "lost":
                 since = now - job.seconds
                 held = Held(since, job.id, job.attempt, queue, task=job.task, task_id=job.task_id)
@@ -362,6 +372,8 @@ async def _read_queue(
         queue.waiters(waits_max, leader),
     )
     epoch = time.time() - now_ms / 1000  # the Unix time at which the replicated time was 0
+    # A consumer's row shows only its oldest leases, and the others are only counted. So only the
+    # oldest ones are read again if SQS attributes have filled their previews.
     shown, hidden = _split_shown(leased)
     shown = await body_previews(queue, leader, shown, _PREVIEW_BYTES)
 
@@ -374,7 +386,7 @@ async def _read_queue(
     for waiter in waiters:
         if waiter.lease_ms:  # it waits for a lease, and not for a plain dequeue
             waits[Consumer("named", waiter.consumer)] += 1
-        else:
+        else:  # all plain dequeues share one row, because they carry no consumer's name
             waits[Consumer("dequeue", waiter.consumer)] += 1
     return leases, waits
 
@@ -396,11 +408,12 @@ def _split_shown(leased: list[Listed]) -> tuple[list[Listed], list[Listed]]:
 async def _read_queue_on_older_nodes(
     stream: Stream, client: AsyncClient, leader: str, name: bytes, leases_max: int, waiting: int
 ) -> Reading:
-    """Return a queue's leases and waits without the operations that older nodes lack. The leases
+    """Return a queue's leases and waits, using only operations that older nodes support. The leases
     have no bodies, and all of the `waiting` waits belong to the consumer "unknown"."""
     last_entry_ms, listed = await client.queue(as_text(name)).leases(leases_max, leader)
     epoch = time.time() - last_entry_ms / 1000  # the Unix time at which the replicated time was 0
-    # The last log entry may be old, so also use the time in the leader's statistics.
+    # If the last log entry is old, this epoch is too late by that age. The leader's statistics give
+    # a second estimate, and the earlier of the two is the better one.
     report = stream.report
     if report and report.leader:
         replicated_ms = report.leader.numbers.get("replicated_ms")
@@ -475,12 +488,13 @@ def _matches(survey: Survey, find: str) -> list[_Match]:
     return matches
 
 
-def _rank(match: _Match) -> tuple[float, bool, str, Consumer]:
-    """Return a sort key that puts the oldest held message first, and absent consumers last."""
+def _rank(row: _Match) -> tuple[float, bool, str, Consumer]:
+    """Return a sort key for a consumer's row. The consumer with the oldest held message comes
+    first. "absent" consumers, which were seen earlier but neither work nor wait now, come last."""
     held_since = inf
-    if match.held:
-        held_since = match.held[0].since
-    return held_since, match.state == "absent", match.state, match.consumer
+    if row.held:
+        held_since = row.held[0].since  # `held` is sorted, the oldest first
+    return held_since, row.state == "absent", row.state, row.consumer
 
 
 def _consumer_row(survey: Survey, match: _Match) -> Object:
@@ -494,15 +508,15 @@ def _consumer_row(survey: Survey, match: _Match) -> Object:
     # If there are too many queues, prefer those in which the consumer holds messages.
     busy_first = sorted(activities, key=lambda name: (not activities[name].held, name))
     queues = []
-    for name in sorted(busy_first[:MESSAGES_SHOWN]):
-        rate = survey.steady_rates.get(name, 0)
+    for name in sorted(busy_first[:_QUEUES_SHOWN]):
+        rate = survey.steady_rates.get(name, 0)  # deliveries per second, a recent average
         queues.append(link_to(name) | {"rate": rate, "paused": name in survey.paused})
     return {
         "key": f"{consumer.kind}/{path_of(consumer.name)}",
         "name": printable(consumer.name),
         "kind": kind,
         "state": state,
-        "seen": max(activity.seen for activity in activities.values()),
+        "seen": max(activity.seen for activity in activities.values()),  # seconds since 1970
         "waits": sum(activity.waits for activity in activities.values()),
         "queue_count": len(activities),
         "held": len(held),
@@ -512,7 +526,8 @@ def _consumer_row(survey: Survey, match: _Match) -> Object:
 
 
 def _message_row(held: Held) -> Object:
-    """Return the row of a held message. If the message is a call, the row names its task."""
+    """Return the row of a held message. If the message is a job, the row names its task, which is
+    the function that the job runs."""
     row: Object = {
         "id": held.id,
         "attempt": held.attempt,
@@ -521,7 +536,9 @@ def _message_row(held: Held) -> Object:
         "text": _preview(held),
     }
     body = held.body or b""
-    if held.task:  # a job without a lease has no body here, but its pool has reported the task
+    # A worker may run a job that has no lease, such as a purged one. Only then is `held.task` set,
+    # from the worker's own statistics, because there is no body to read the task from.
+    if held.task:
         row["task"] = held.task
     else:
         row |= task_object(body)
@@ -544,13 +561,14 @@ def _preview(held: Held) -> str | None:
 _SURVEYS: WeakKeyDictionary[Stream, dict[str, Survey]] = WeakKeyDictionary()
 
 
-async def _refreshed_survey(stream: Stream, client: AsyncClient, part: str) -> Survey:
-    """Return the shared, up-to-date survey of the queues whose names contain `part`."""
+async def _refreshed_survey(stream: Stream, client: AsyncClient, search_text: str) -> Survey:
+    """Return the up-to-date survey of the queues whose names contain `search_text`. One survey is
+    cached for each of the latest search texts."""
     surveys = _SURVEYS.setdefault(stream, {})
-    survey = surveys.pop(part, None)
+    survey = surveys.pop(search_text, None)
     if survey is None:
-        survey = Survey(part)
-    surveys[part] = survey  # the most recently used is last
+        survey = Survey(search_text)
+    surveys[search_text] = survey  # the most recently used is last
     if len(surveys) > _SURVEYS_MAX:
         del surveys[next(iter(surveys))]
     await survey.refresh(stream, client)
@@ -558,9 +576,9 @@ async def _refreshed_survey(stream: Stream, client: AsyncClient, part: str) -> S
 
 
 async def list_workers(stream: Stream, client: AsyncClient, find: str) -> Object:
-    """Return the view's data. The survey of all queues may have left out leases or waits. A search
-    then gets an additional survey of only the queues that match `find`."""
-    survey = await _refreshed_survey(stream, client, part="")
+    """Return the view's data for the search text `find`. The survey of all queues may have left out
+    leases or waits. In that case, a search also gets a survey of only the matching queues."""
+    survey = await _refreshed_survey(stream, client, search_text="")
     if find and any(survey.left_out.values()):
         narrow = await _refreshed_survey(stream, client, find)
         if narrow.consumers:
