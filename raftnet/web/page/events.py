@@ -35,7 +35,9 @@ class Events:
 
     def __init__(self, rings: Rings) -> None:
         self._rings = rings
-        self.all: list[Event] = _reworded(rings.read_events(), _DOWN_STORED, _DOWN)  # newest first
+        # The file says "fell silent" for an outage, because older releases rely on that wording.
+        # The dashboard shows "became unreachable".
+        self.all: list[Event] = _reworded(rings.read_events(), _DOWN_STORED, _DOWN)
         self.number = 0  # increases whenever events are added
         self.silent: dict[str, float | None] = {}  # start of the outage if known, by address
         self._leader: tuple[str, int] | None = None  # address and term of the newest leader
@@ -46,31 +48,34 @@ class Events:
 
     def look(self, report: ClusterReport) -> None:
         """Record the changes since the previous report."""
-        view = report.view
+        cluster = report.view
         now = report.moment.time
-        if view.view is not None:  # some member has answered
-            # If the file was about another cluster, this erases it.
-            is_other_cluster = self._rings.begin(view.cluster_id)
-            if is_other_cluster:
+        has_member_answered = cluster.view is not None
+        if has_member_answered:
+            # Store the cluster's id in the plots file. A file with another id is erased first.
+            was_erased = self._rings.begin(cluster.cluster_id)
+            if was_erased:
                 self.all = []
         new_events: list[Event] = []
-        if view.leader is not None:
-            leader = view.leader.address, view.leader.term
+        if cluster.leader is not None:
+            leader = cluster.leader.address, cluster.leader.term
             if leader != self._leader:
                 new_events.append(self._new_leader_event(report, *leader))
                 self._leader = leader
-            new_events += self._membership_events(view, now)
+            new_events += self._membership_events(cluster, now)
         new_events += self._outage_events(report)
+        # An election that the timeline already has comes with an empty text.
         new_events = [event for event in new_events if event["text"]]
         if new_events:
             self.all = sorted(new_events + self.all, key=lambda event: -event["time"])[:_KEPT]
-            self.number += 1
+            self.number += 1  # tells the dashboards that the timeline has changed
             # Older releases read the file too, so it keeps their wording for an outage.
             self._rings.write_events(_reworded(self.all, _DOWN, _DOWN_STORED))
 
     def _new_leader_event(self, report: ClusterReport, address: str, term: int) -> Event:
         """Return the event of a leader's election. Its text is empty if the timeline already has
-        the event, because an earlier process recorded it."""
+        the event, because an earlier process recorded it. If the old leader has failed, also note
+        the time of that failure, at which its outage begins in the timeline."""
         now = report.moment.time
         leading_ms = 0
         if report.leader:
@@ -87,8 +92,10 @@ class Events:
             old_leader = report.view.member_at(old_address)
         if old_leader is not None:
             silent_ms = report.view.silent_ms(old_leader)  # since the new leader last heard it
-            has_answered = isinstance(report.look.found.get(old_leader.address), NodeStatus)
-            if silent_ms is not None and not has_answered:
+            answer_to_poll = report.look.found.get(old_leader.address)
+            # If the old leader still runs, its silence does not show when it stopped leading.
+            is_still_running = isinstance(answer_to_poll, NodeStatus)
+            if silent_ms is not None and not is_still_running:
                 text += f" after {duration(max(0, silent_ms - leading_ms))} without a leader"
                 self._failed_leader = old_leader.address, now - silent_ms / 1000
         return {"time": round(elected_at, 3), "text": text, "term": term}
@@ -160,7 +167,9 @@ class Events:
         if self._failed_leader is not None:
             address, failed_at = self._failed_leader
             if address == member.address:
-                # Use the time noted at the election: the new leader counts silence only from then.
+                # This member failed while it was the leader, and `failed_at` is the time of that
+                # failure. Prefer it, because the successor counts silence only from its own
+                # election.
                 return failed_at
         silent_ms = report.view.silent_ms(member)
         if silent_ms is None:

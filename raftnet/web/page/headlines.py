@@ -38,12 +38,12 @@ from raftnet.wire.text.limits import DISK
 
 _NAME_MAX = 30  # characters of a queue's name
 # These findings stop writes if they are about the leader, or leave too few voters for a quorum.
-_STOP_THE_LEADER = ("disk_full", "limit_reached", "apply_stands")
-_STOP_A_VOTER = ("disk_full", "disk_stands", "voter_stuck")
+_KINDS_THAT_STOP_A_LEADER = ("disk_full", "limit_reached", "apply_stands")
+_KINDS_THAT_STOP_A_VOTER = ("disk_full", "disk_stands", "voter_stuck")
 # These findings are built here from their facts, with a link.
 _ABOUT_QUEUES = (*NOTE_KINDS, FAILING, "old_messages", "held_calls")
 # For each kind: the headline for one queue, the headline for several, and the queue's tab.
-_NOTES: dict[int, tuple[str, str, str]] = {
+_HEADLINES_AND_TAB: dict[int, tuple[str, str, str]] = {
     NoteKind.LOSING_MESSAGES: (
         "Queue {} is losing messages.",
         "Queue {} and {} are losing messages.",
@@ -79,7 +79,7 @@ def finding_objects(report: ClusterReport) -> list[Object]:
     others = []
     for finding in findings:
         shown = finding_object(finding)
-        if _is_problem(finding):
+        if _is_problem(finding):  # also true for some warnings that are not `wrong`
             if finding in outage_causes:
                 shown["level"] = NOW
             problems.append(shown)
@@ -95,7 +95,8 @@ def finding_objects(report: ClusterReport) -> list[Object]:
 
     # Without problems, the first finding normally says that all is well.
     summary = others.pop(0)
-    if summary["kind"] != "all_well":  # a shard that was removed
+    # The one exception is a shard that was removed from its store. Nothing else matters about it.
+    if summary["kind"] != "all_well":
         return [summary]
     view = report.view
     if view.leader is not None:
@@ -111,57 +112,67 @@ def finding_objects(report: ClusterReport) -> list[Object]:
 
 
 def _notes_about_queues(report: ClusterReport) -> list[Object]:
-    """Return the findings about failing tasks and about queues, each with a link."""
-    notes = [_failure_object(failure) for failure in failures(report.look.figures)]
-    notes += [_old_queue_object(queue) for queue in report.look.backlogs.old]
-    notes += [_crowded_queue_object(queue) for queue in report.look.backlogs.crowded]
+    """Return the dashboard's findings about failing tasks and about queues."""
+    findings = [_failure_object(failure) for failure in failures(report.look.figures)]
+    stalled_queues = report.look.backlogs.old
+    findings += [_old_queue_object(queue) for queue in stalled_queues]
+    nearly_full_queues = report.look.backlogs.crowded
+    findings += [_crowded_queue_object(queue) for queue in nearly_full_queues]
+    # The leader itself reports losses, dead letters, missing consumers, long jobs and pauses.
     for _, same_kind in groupby(notes_of(report.view), lambda note: note.kind):
-        notes.append(_note_object(list(same_kind)))
-    return notes
+        findings.append(_note_object(list(same_kind)))
+    return findings
 
 
 def _is_problem(finding: Finding) -> bool:
-    """Return whether a finding about nodes keeps the headline from being green."""
+    """Return whether the dashboard treats a finding about nodes as a problem, so that the headline
+    is not green. That applies to every finding that is `wrong`, and also to some warnings."""
     if finding.wrong:
         return True
-    # WARNINGS count as problems because an alert reports the same. The exception is a disk near its
-    # limit: a large disk that is 90 % full may have ample room, so it has no alert.
-    return finding.kind in WARNINGS and finding.limit != DISK
+    # WARNINGS are the kinds of finding for which raftnet also has a Prometheus alert. The exception
+    # is a disk near its limit: a large disk that is 90 % full may have ample room.
+    is_about_disk_limit = finding.limit == DISK  # `limit` is the name of a limit, or ""
+    return finding.kind in WARNINGS and not is_about_disk_limit
 
 
 def _outage_causes(report: ClusterReport) -> list[Finding]:
     """Return the problems that keep the cluster from serving, and so are shown in red. Without a
     leader, that is all problems."""
-    view = report.view
+    cluster = report.view
     wrong = [finding for finding in report.confirmed_findings if finding.wrong]
-    if view.leader is None:
+    if cluster.leader is None:
         return wrong
     causes = []
     for finding in wrong:
         # `server` is the address at which the leader was asked, which may differ from its own.
-        is_about_leader = finding.address in (view.leader.address, view.server)
-        stops_leader = is_about_leader and finding.kind in _STOP_THE_LEADER
-        if stops_leader or finding.kind == "change_stuck":
+        is_about_leader = finding.address in (cluster.leader.address, cluster.server)
+        stops_leader = is_about_leader and finding.kind in _KINDS_THAT_STOP_A_LEADER
+        # If a membership change cannot be committed, neither can any later entry.
+        is_membership_stuck = finding.kind == "change_stuck"
+        if stops_leader or is_membership_stuck:
             causes.append(finding)
     # Voters that cannot store writes cause an outage if too few others remain for a quorum.
-    voters = {member.address for member in view.heard_voters}
+    voters = {member.address for member in cluster.heard_voters}  # that the leader hears
     stopped = [
-        finding for finding in wrong if finding.kind in _STOP_A_VOTER and finding.address in voters
+        finding
+        for finding in wrong
+        if finding.kind in _KINDS_THAT_STOP_A_VOTER and finding.address in voters
     ]
     working_voters = voters - {finding.address for finding in stopped}
-    if len(working_voters) < view.needed:
+    if len(working_voters) < cluster.needed:
         causes += stopped
     return causes
 
 
 def _failure_object(failure: Failure) -> Object:
-    subject = failure.subject(_NAME_MAX)
+    """Return the finding for a task, or a whole queue, in which most attempts have failed."""
+    subject = failure.subject(_NAME_MAX)  # such as "task X in queue Y", with long names cut
     return {
         "kind": FAILING,
         "level": SOON,
         "link": "#/tasks",
         "headline": f"{subject[0].upper()}{subject[1:]} is failing.",
-        "steps": [(f"{failure.facts}.", None)],
+        "steps": [(f"{failure.facts}.", None)],  # how many attempts failed, and why
     }
 
 
@@ -182,8 +193,9 @@ def _old_queue_object(queue: OldQueue) -> Object:
 
 
 def _crowded_queue_object(queue: CrowdedQueue) -> Object:
-    """Return the finding for a queue that is nearly full and has held calls. Such a call stays in
-    the queue until its database transaction commits."""
+    """Return the finding for a nearly full queue that contains "held calls". These are jobs that an
+    application enqueued within a database transaction. They stay in the queue until that
+    transaction commits."""
     advice = "Raise the limit, or cancel those calls. A job's view says whether it is held."
     return {
         "kind": "held_calls",
@@ -195,26 +207,29 @@ def _crowded_queue_object(queue: CrowdedQueue) -> Object:
 
 
 def _note_object(notes: list[QueueNote]) -> Object:
-    """Return one finding for the notes of one kind, which come with the worst queue first. `link`
-    leads to that queue. If there are several notes, `queues` lists them, and `more` counts the
-    further queues that the leader did not name. A note's `queues` is the total of both."""
+    """Return one finding for the notes of one kind, which come with the worst queue first. The
+    finding links to that queue.
+
+    With several notes, the finding also lists their queues. The leader writes notes only for some
+    of the affected queues, and `more` counts the others."""
     first = notes[0]
-    headline_for_one, headline_for_several, _ = _NOTES[first.kind]
-    kind = NoteKind(first.kind).name.lower()
-    finding = {"kind": kind, "level": KINDS[kind].level, "link": _link(first)}
+    headline_for_one, headline_for_several, _ = _HEADLINES_AND_TAB[first.kind]
+    kind_name = NoteKind(first.kind).name.lower()
+    finding = {"kind": kind_name, "level": KINDS[kind_name].level, "link": _link(first)}
     if len(notes) == 1:
         text = facts(first)
         steps = [(f"{text[:1].upper()}{text[1:]}.", None)]
         if first.kind == NoteKind.LOSING_MESSAGES:
             steps.append((f"{loss_advice(first)}.", None))
         return finding | {"headline": headline_for_one.format(_name(first)), "steps": steps}
+    affected_count = first.queues  # all queues with this problem, with or without a note
     return finding | {
-        "headline": headline_for_several.format(_name(first), counted(first.queues - 1, "other")),
+        "headline": headline_for_several.format(_name(first), counted(affected_count - 1, "other")),
         "steps": [],
         "queues": [
             {"name": _name(note), "link": _link(note), "fact": _short_fact(note)} for note in notes
         ],
-        "more": first.queues - len(notes),
+        "more": affected_count - len(notes),
     }
 
 
@@ -235,11 +250,11 @@ def _short_fact(note: QueueNote) -> str:
 
 def _link(note: QueueNote) -> str:
     """Return the address of the tab that shows the note's messages."""
-    # Dead letters are normally shown in a tab of their origin. If the origin now has a different
-    # dead-letter queue (not `is_direct`), link to the queue that holds them instead.
-    if note.origin and not note.is_direct:
+    is_shown_at_origin = note.is_direct  # `note.queue` still is the origin's dead-letter queue
+    if note.origin and not is_shown_at_origin:
+        # The origin's tab of dead letters shows another queue, so link to this one itself.
         return _tab_link(note.queue, "ready")
-    _, _, tab = _NOTES[note.kind]
+    _, _, tab = _HEADLINES_AND_TAB[note.kind]
     return _tab_link(note.origin or note.queue, tab)
 
 

@@ -25,8 +25,9 @@ _KEY_BYTES_MAX = WireConfig().queue_name_bytes_max
 async def list_folder(
     stream: Stream, client: AsyncClient, prefix: bytes, after: bytes
 ) -> dict[str, Any]:
-    """Return the subfolders and keys of the folder `prefix` that come after the key `after`. `more`
-    is the `after` for the next call, or None at the end."""
+    """Return the subfolders and keys of the folder `prefix` that come after the key `after`. The
+    result's field "more" is the value to pass as `after` for the next page, or None at the end."""
+    # `stream` polls the cluster. Read the leader's own state, which writes no log entry.
     leader = await stream.leader()
     folders: list[dict[str, Any]] = []
     keys: list[dict[str, Any]] = []
@@ -59,7 +60,8 @@ async def search(
     The prefix itself is not searched. The search starts after the key `after`.
 
     One call examines a bounded number of keys (`scanned`), so it may find none although there are
-    some. `more` is the `after` for the next call, or None at the end."""
+    some. The result's field "more" is the `after` for the next call, or None at the end."""
+    # `stream` polls the cluster. Read the leader's own state, which writes no log entry.
     leader = await stream.leader()
     wanted = printable(find).casefold()
     keys: list[dict[str, Any]] = []

@@ -22,7 +22,7 @@ _BATCH_MAX = 256
 _BYTES_MAX = 2_000_000  # approximate limit on the bytes read from all nodes for one response
 _SEARCHED_MAX = 5_000  # the most entries that are examined for one response
 _LINES_MAX = 20  # shown per entry
-_SEARCHED_TEXT = (
+_SEARCH_LIMITS_HINT = (
     f"The search covers only the first {MESSAGE_BYTES_SHOWN} bytes of each message "
     f"or value, and the first {MESSAGES_SHOWN} messages of each command."
 )
@@ -34,11 +34,10 @@ async def read_logs(
     """Return up to `limit` entries that contain `find`, below index `before` or from the newest.
     `node` selects a single node's log. In the result, `before` is the index to continue from, or
     null. Raises Problem if no node answers."""
-    report = await stream.newest()
+    report = await stream.newest()  # the dashboard's latest poll of the nodes
+    statuses = report.look.answered.values()
     commit_indexes = {
-        status.address: status.commit_index
-        for status in report.look.answered.values()
-        if node in (None, status.address)
+        status.address: status.commit_index for status in statuses if node in (None, status.address)
     }
     if not commit_indexes:
         problem = "No node is reachable"
@@ -46,24 +45,29 @@ async def read_logs(
             problem = f"{node} is unreachable"
         raise Problem(503, f"{problem}. Retrying automatically.")
     members = {member.address for member in report.view.members if node in (None, member.address)}
-    unreachable = sorted(members - set(commit_indexes))
+    silent_members = sorted(members - set(commit_indexes))  # they did not answer the poll
 
     # Read backwards, one batch at a time. Each batch has the indexes in range(first, end).
     rows: list[Object] = []
     end = min(before or 2**63, max(commit_indexes.values()) + 1)  # 2**63: no upper bound
     batch_size = _FIRST_BATCH
     bytes_read = 0
-    searched = 0
+    examined_count = 0
     has_more = end > 1  # whether a node may still have entries below `end`
-    while has_more and len(rows) < limit and bytes_read < _BYTES_MAX and searched < _SEARCHED_MAX:
+    while (
+        has_more
+        and len(rows) < limit
+        and bytes_read < _BYTES_MAX
+        and examined_count < _SEARCHED_MAX
+    ):
         first = max(1, end - batch_size)
         logs = await _fetch_entries(client, commit_indexes, first, end)
         for log in logs.values():
             bytes_read += sum(len(entry.data) for entry in log.values())
-        matches = await asyncio.to_thread(_compare, logs, first, end, find)
+        matches = await asyncio.to_thread(_compare, logs, first, end, find)  # the matching rows
         taken = matches[: limit - len(rows)]
         rows += taken
-        searched += end - first
+        examined_count += end - first
         if len(taken) < len(matches):  # the page is full, so the next one starts in this batch
             end = taken[-1]["index"]
         else:
@@ -71,11 +75,11 @@ async def read_logs(
         has_more = end > 1 and any(logs.values())
         batch_size = min(2 * batch_size, _BATCH_MAX)
 
-    document: Object = {"entries": rows, "silent": unreachable, "before": None}
+    document: Object = {"entries": rows, "silent": silent_members, "before": None}
     if has_more:
         document["before"] = end
     if find:
-        document["searched"] = _SEARCHED_TEXT
+        document["searched"] = _SEARCH_LIMITS_HINT
     return document
 
 

@@ -2,7 +2,8 @@
 names, numbers and short texts; each view requests any further data itself.
 
 A moment is built from a *report*, the result of one poll of the nodes. `report.view` is the cluster
-that the poll shows, and `report.status` the same as JSON. `events` is the cluster's timeline.
+that the poll shows, and `report.status` the same as JSON. `report.look` has the nodes' raw answers.
+`events` is the cluster's timeline.
 """
 
 from raftnet.client.values.advice import CLIENT_PROGRAM, NEW_ADDRESS, new_node_command
@@ -40,13 +41,15 @@ def moment_object(report: ClusterReport, events: Events, is_read_only: bool) -> 
     # `contact` is the node to name in the command that adds a node.
     if leader is not None:
         contact = leader.address
-        news = events.news(report.moment.time)  # a recent election, if any
+        polled_at = report.moment.time
+        news = events.news(polled_at)  # a recent election, if any
     else:
         contact = report.look.servers[0]
         news = None
     totals = None
     if report.queues is not None:
         totals = message_totals(report.queues)
+    task_statistics = report.look.figures  # published by worker pools
     moment = {
         "time": status["time"],
         "page": version(),  # a hash of the dashboard's files
@@ -57,7 +60,7 @@ def moment_object(report: ClusterReport, events: Events, is_read_only: bool) -> 
         "news": news,
         "events": events.number,  # changes whenever the timeline does
         "totals": totals,
-        "has_celery": bool(report.look.figures and report.look.figures.celery_queues()),
+        "has_celery": bool(task_statistics and task_statistics.celery_queues()),
         "program": CLIENT_PROGRAM,
         "join": new_node_command(NEW_ADDRESS, contact, is_secured=report.look.has_credential),
         "nodes": nodes(report, events),
@@ -76,14 +79,14 @@ def shard_of(report: ClusterReport) -> int:
 
 
 def nodes(report: ClusterReport, events: Events) -> list[Object]:
-    """Return a row for each member, and for each other node that answers or should, sorted by
-    address."""
-    view = report.view
+    """Return a row for each member, and for each other node that answers, sorted by address. If no
+    member answers, every address that was asked gets a row."""
+    cluster = report.view
     status = report.status
     addresses_by_id = {
         node["node_id"]: node["address"] for node in status["nodes"] if node["node_id"]
     }
-    members = {f"{member.node_id:016x}": member for member in view.members}
+    members = {f"{member.node_id:016x}": member for member in cluster.members}
     rows: dict[str, Object] = {}
     for node in status["nodes"]:
         node_id = node["node_id"]
@@ -91,11 +94,11 @@ def nodes(report: ClusterReport, events: Events) -> list[Object]:
         key = node_id or node["address"]
         if key in rows and (member is None or node["address"] != member.address):
             continue  # the same node under a second address
-        are_members_known = view.view is not None
+        are_members_known = cluster.view is not None  # some member has answered, and lists them
         if member is None and not node["reachable"] and are_members_known:
             continue  # a wrong address in the server list, which a finding reports
         if member is not None:
-            is_dead = not view.runs(member)
+            is_dead = not cluster.runs(member)  # neither this process nor the cluster hears it
             address = member.address
         else:
             is_dead = not node["reachable"]
@@ -106,8 +109,8 @@ def nodes(report: ClusterReport, events: Events) -> list[Object]:
         numbers = node["numbers"]
         memory = node["limits"].get("memory", {})
         rows[key] = {name: node.get(name) for name in _COPIED} | {
-            "role": node.get("state"),
-            "leads": view.leader is not None and node_id == f"{view.leader.node_id:016x}",
+            "role": node.get("state"),  # the role exactly as the node itself reports it
+            "leads": cluster.leader is not None and node_id == f"{cluster.leader.node_id:016x}",
             "member": member is not None,
             "dead": is_dead,
             "since": events.silent.get(address),  # the start of its outage

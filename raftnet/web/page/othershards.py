@@ -30,6 +30,7 @@ class OtherShards:
     ) -> None:
         self._store = store
         self._report_of = report_of
+        # A cached poll for each shard. After a slow poll, the next one waits up to _PAUSE_S_MAX.
         self._headlines: dict[int, SharedRead[Object]] = defaultdict(
             lambda: SharedRead(rest_max_s=_PAUSE_S_MAX)
         )
@@ -44,16 +45,18 @@ class OtherShards:
         return [finding for finding in findings if finding["level"] != WELL]
 
     async def _finding(self, number: int) -> Object:
-        """Return a finding that links to a shard, with the level and text of its headline."""
-        headline = await self._headlines[number].get(lambda: self._headline(number), _WAIT_S)
-        if isinstance(headline, str):  # the text of an error
-            headline = {"level": SOON, "headline": "It has not answered yet."}
+        """Return a finding that links to a shard. The level and the detail line come from that
+        shard's own top finding. The caller drops the result if the level is WELL."""
+        top_finding = await self._headlines[number].get(lambda: self._headline(number), _WAIT_S)
+        if isinstance(top_finding, str):
+            # The poll has failed, or the first one is still running. SOON is the amber level.
+            top_finding = {"level": SOON, "headline": "It has not answered yet."}
         return {
             "kind": "other_shard",
-            "level": headline["level"],
+            "level": top_finding["level"],
             "link": f"?shard={number}#/",
             "headline": f"Shard {number} needs attention.",
-            "steps": [(headline["headline"], None)],
+            "steps": [(top_finding["headline"], None)],
         }
 
     async def _headline(self, number: int) -> Object:
@@ -61,16 +64,17 @@ class OtherShards:
 
 
 def with_other_shards(own: list[Object], problems: list[Object]) -> list[Object]:
-    """Return a shard's findings with the problems of the others. One of those problems becomes the
-    headline only if it is more urgent than the shard's own."""
+    """Return a shard's own findings together with the problems of other shards. One of those
+    problems becomes the headline only if it is more urgent than the shard's own headline. If there
+    are such problems, the finding of the kind "all_well" is dropped."""
     if not problems:
         return own
     findings = [*own, *sorted(problems, key=_urgency, reverse=True)]
     headline = max([own[0], *problems], key=_urgency)  # the first of the most urgent
-    others = [
+    below_headline = [
         finding for finding in findings if finding is not headline and finding["kind"] != "all_well"
     ]
-    return [headline, *others]
+    return [headline, *below_headline]
 
 
 def _urgency(finding: Object) -> int:

@@ -39,23 +39,28 @@ def message_totals(counters: Counters) -> dict[str, int]:
 
 
 def _totals(counters: Counters, hidden: dict[str, QueueStatistics]) -> dict[str, int]:
-    """Return the number of messages in each state, without those of the `hidden` queues."""
+    """Return the number of messages in each state, without the queues in `hidden`, which are
+    Celery's internal ones. "behind" counts the messages that wait for their turn in a group."""
     visible_sums = sums_without(counters.sums, hidden.values())
     sums = {column: number or 0 for column, number in visible_sums.items()}
     # Dead letters are ready messages, in queues named NAME.dead or in other dead-letter queues.
     dead = sums.get(DEAD_READY, 0) + sums.get(OTHER_DEAD_READY, 0)
     totals = {state: sums.get(state, 0) for state in ("leased", "delayed", "behind")}
+    # `dead` comes from separate sums, from which the hidden queues are not subtracted.
     return totals | {"ready": max(0, sums.get("ready", 0) - dead), "dead": dead}
 
 
 def _points(interval: Interval) -> list[tuple[bytes, Point]]:
-    """Return the point of all queues together, and those of the queues that were not idle."""
-    hidden = _queues_without_plot(interval.later)
-    totals = _totals(interval.later, hidden)
-    points = [(ALL, _point(totals["ready"], totals["leased"], interval.rates_without(hidden)))]
+    """Return a point for the totals, and one for each queue that was not idle. Celery's internal
+    queues carry no jobs, so they are normally left out of both."""
+    celery_internal = _queues_without_plot(interval.later)
+    totals = _totals(interval.later, celery_internal)
+    points = [
+        (ALL, _point(totals["ready"], totals["leased"], interval.rates_without(celery_internal)))
+    ]
     for name, queue in interval.later.queues.items():
         point = _point(queue.ready, queue.leased, interval.rates(name) or {})
-        if any(point) and name not in hidden:  # an idle queue's point has only zeros
+        if any(point) and name not in celery_internal:  # an idle queue's point has only zeros
             points.append((to_bytes(name), point))
     return points
 
@@ -66,7 +71,7 @@ def _point(ready: int | None, leased: int | None, rates: Rates) -> Point:
         leased or 0,
         into=rates.get("enqueued") or 0,
         out=rates.get("acknowledged") or 0,
-        failed=rates.get("returned") or 0,
+        failed=rates.get("returned") or 0,  # nacks, rejects and expired leases
     )
 
 
@@ -76,9 +81,10 @@ def _queues_without_plot(counters: Counters) -> dict[str, QueueStatistics]:
 
 def _has_no_plot(queue: QueueStatistics) -> bool:
     """Return whether a queue is left out of the plots. That applies to Celery's internal queues,
-    unless they have a backlog. Its reply queues are always left out: each health check creates a
-    new one, and they would fill the plots file."""
+    unless a message has waited in them for long. Its reply queues are always left out: each health
+    check creates a new one, and they would fill the plots file."""
     name = to_bytes(queue.name)
     if not is_celery_internal(name):
         return False
-    return is_celery_replies(name) or (queue.oldest_ready_ms or 0) < BACKLOG_MS
+    oldest_age_ms = queue.oldest_ready_ms or 0
+    return is_celery_replies(name) or oldest_age_ms < BACKLOG_MS

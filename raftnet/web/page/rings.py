@@ -46,17 +46,17 @@ _MAGIC = b"raftnet plots 1\n"
 _EVENTS_BYTES = 1 << 16
 _EVENTS_LENGTH = struct.Struct("<I")  # the length of the JSON text that follows
 # A slot's header: the time of its last write, the length of the queue's name, and the name.
-_HEAD = struct.Struct("<IB255s")
+_SLOT_HEADER = struct.Struct("<IB255s")
 # Time / step, `watched`, `failed`, and the rest of a Point. For 0.1.0, `failed` is the upper half
 # of `watched`, which it leaves at 0.
 _POINT = struct.Struct("<IHe4f")
-_HALF_MAX = 65_504  # the largest 16-bit float
+_FLOAT16_MAX = 65_504  # the largest 16-bit float
 # `watched` is _TICKS_FLAG plus the recorded time, in ticks of the step. Up to 0.3.0, it was a small
 # number of samples, and the point stood for its whole step.
 _TICKS_FLAG = 1 << 15
 _TICKS = 10_000  # in one step
 _RING_BYTES = POINTS * _POINT.size
-_SLOT_BYTES = _HEAD.size + len(STEPS) * _RING_BYTES
+_SLOT_BYTES = _SLOT_HEADER.size + len(STEPS) * _RING_BYTES
 _CLUSTER_BYTES = 16
 _EVENTS_AT = len(_MAGIC) + _CLUSTER_BYTES
 _FIRST = _EVENTS_AT + _EVENTS_BYTES  # the offset of the first slot
@@ -74,22 +74,22 @@ class Point(NamedTuple):
     failed: float = 0.0
 
 
-class _Part(NamedTuple):
+class _StepPart(NamedTuple):
     """The part of an interval that lies within one step."""
 
-    step: int
-    moment: int  # the time / step
+    step_s: int  # the length of the step, one of STEPS
+    moment: int  # the number of the step
     share: float  # the fraction of the step that the part covers
     ticks: int  # the same in ticks, rounded so that the parts of a step add up
 
 
-def _parts(step: int, since: float, until: float) -> Iterator[_Part]:
+def _parts(step: int, since: float, until: float) -> Iterator[_StepPart]:
     """Split the interval from `since` to `until` at the multiples of `step`."""
     for moment in range(int(since // step), math.ceil(until / step)):
         # Where the interval starts and ends within this step, as fractions of the step.
         start = max(0.0, (since - moment * step) / step)
         end = min(1.0, (until - moment * step) / step)
-        yield _Part(step, moment, end - start, round(end * _TICKS) - round(start * _TICKS))
+        yield _StepPart(step, moment, end - start, round(end * _TICKS) - round(start * _TICKS))
 
 
 def _ticks(watched: int) -> int:
@@ -101,7 +101,7 @@ def _ticks(watched: int) -> int:
 
 def _ring(slot_offset: int, step: int) -> int:
     """Return the offset in the file of a slot's ring for this step."""
-    return slot_offset + _HEAD.size + STEPS.index(step) * _RING_BYTES
+    return slot_offset + _SLOT_HEADER.size + STEPS.index(step) * _RING_BYTES
 
 
 def _moments(step: int, now: float) -> range:
@@ -121,9 +121,8 @@ def default_path(servers: Iterable[str], port: int) -> str | None:
     """Return the default path of a web process's plots file, or None to keep no file. A process on
     port 0 gets a random port, and keeps none.
 
-    If raftnet runs from a source checkout, the file is kept next to the data directories of the
-    nodes. If there is no such directory, the process is taken for an experiment, and keeps no
-    file."""
+    In a source checkout there is a further condition: the folder must contain the data directory of
+    one of the servers. Otherwise the process is taken for an experiment, and keeps no file."""
     if not port:
         return None
     parent = default_folder(servers)
@@ -134,7 +133,7 @@ def default_path(servers: Iterable[str], port: int) -> str | None:
     return os.path.join(parent, f"web-{port}.plots")
 
 
-def _claim(file: BinaryIO) -> None:
+def _mark_or_check_magic(file: BinaryIO) -> None:
     """Mark an empty file as a plots file; raise FileExistsError if the file holds other data."""
     file_status = os.fstat(file.fileno())
     if stat.S_ISREG(file_status.st_mode):
@@ -178,9 +177,9 @@ class Rings:
                 self._file = stack.enter_context(open(path, "a+b"))
                 if fcntl is not None:
                     fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                _claim(self._file)
-                # Allocate the whole file here. If a write to the map found no room on the disk, it
-                # would kill the process.
+                _mark_or_check_magic(self._file)
+                # Allocate the whole file before it is mapped. A write to mapped memory kills the
+                # process if the disk has no room for it.
                 self._file.write(bytes(max(0, SIZE - os.path.getsize(path))))
                 self._file.flush()
                 self._map = mmap.mmap(self._file.fileno(), SIZE)
@@ -195,7 +194,7 @@ class Rings:
         self._free_offsets: list[int] = []
         # Go from the last slot to the second one, so that `pop` returns the first free slot.
         for offset in range(SIZE - _SLOT_BYTES, _FIRST, -_SLOT_BYTES):
-            written_at, length, name = _HEAD.unpack_from(self._map, offset)
+            written_at, length, name = _SLOT_HEADER.unpack_from(self._map, offset)
             if written_at and length:
                 self._slot_offsets[name[:length]] = offset
             else:
@@ -229,51 +228,59 @@ class Rings:
     # --- figures
 
     def add(self, points: Iterable[tuple[bytes, Point]], since: float, until: float) -> None:
-        """Add each queue's point for an interval, in seconds since 1970. The interval's events are
-        spread evenly over the steps that it touches."""
-        parts: list[_Part] = []
+        """Record each queue's point for the interval from `since` to `until`, in seconds since
+        1970. The point's rates are taken as constant, so each step gets a share for its overlap
+        with the interval."""
+        parts: list[_StepPart] = []  # the overlaps, for all step lengths
         for step in STEPS:
             parts += _parts(step, since, until)
         for name, point in points:
             offset = self._slot_offsets.get(name) or self._take_slot(name)
-            _HEAD.pack_into(self._map, offset, int(until), len(name), name)
+            # The header has the time of the last write, which decides which slot is reused first.
+            _SLOT_HEADER.pack_into(self._map, offset, int(until), len(name), name)
             for part in parts:
-                self._add_to_ring(_ring(offset, part.step), part, point)
+                self._add_to_ring(_ring(offset, part.step_s), part, point)
 
-    def _add_to_ring(self, ring_offset: int, part: _Part, point: Point) -> None:
-        """Merge a point into the stored point of one step. `part` says which step that is, and how
-        much of it the new point covers. The stored point keeps the highest numbers of messages, and
-        adds up the rates."""
+    def _add_to_ring(self, ring_offset: int, part: _StepPart, point: Point) -> None:
+        """Merge a point into the stored point of one step. `part.moment` is that step, and
+        `part.share` the fraction of it that the new point covers.
+
+        `ready` and `leased` are numbers of messages, of which the maximum is kept. `into`, `out`
+        and `failed` are rates per second, which are added up."""
         offset = ring_offset + part.moment % POINTS * _POINT.size
         moment, watched, failed, ready, leased, into, out = _POINT.unpack_from(self._map, offset)
         if moment != part.moment:  # the stored point is from an earlier turn of the ring
-            watched = _TICKS_FLAG  # with 0 ticks
+            watched = _TICKS_FLAG  # none of this step has been recorded yet
             failed = ready = leased = into = out = 0
         # A rate is weighted by the share of the step that it covers. `failed` is a 16-bit float,
-        # too coarse for a long running sum, so the longer steps compute it from the next finer
+        # too coarse to add up many small values, so the longer steps compute it from the next finer
         # ring.
-        if point.failed and part.step == STEPS[0]:
+        if point.failed and part.step_s == STEPS[0]:
             failed += point.failed * part.share
         elif point.failed:
             failed = self._failed_in_finer_ring(ring_offset, part)
-        watched = min(_TICKS_FLAG + _ticks(watched) + part.ticks, _HALF_MAX)
+        # The cap only keeps `watched` within its 16 bits.
+        watched = min(_TICKS_FLAG + _ticks(watched) + part.ticks, _FLOAT16_MAX)
         _POINT.pack_into(
             self._map,
             offset,
             part.moment,
             watched,
-            max(0, min(failed, _HALF_MAX)),
+            max(0, min(failed, _FLOAT16_MAX)),
             max(ready, point.ready),
             max(leased, point.leased),
             into + point.into * part.share,
             out + point.out * part.share,
         )
 
-    def _failed_in_finer_ring(self, ring_offset: int, part: _Part) -> float:
-        """Return a step's `failed` rate as the average of its points in the next finer ring. The
-        field has 16 bits, which are too few for a long running sum."""
-        finer_step = STEPS[STEPS.index(part.step) - 1]
-        ratio = part.step // finer_step  # the number of finer steps in one step
+    def _failed_in_finer_ring(self, ring_offset: int, part: _StepPart) -> float:
+        """Return the `failed` rate of the step that `part` lies in, as the average of the shorter
+        steps within it.
+
+        The other rates are added up poll by poll. `failed` is stored as a 16-bit float, which would
+        round away such small additions."""
+        finer_step = STEPS[STEPS.index(part.step_s) - 1]
+        ratio = part.step_s // finer_step  # the number of finer steps in one step
         # The finer ring is stored directly before this one.
         finer = _POINT.iter_unpack(self._map[ring_offset - _RING_BYTES : ring_offset])
         total = sum(failed for moment, _, failed, *_ in finer if moment // ratio == part.moment)
@@ -293,13 +300,15 @@ class Rings:
         return offset
 
     def _written_at(self, name: bytes) -> int:
-        written_at, _, _ = _HEAD.unpack_from(self._map, self._slot_offsets[name])
+        written_at, _, _ = _SLOT_HEADER.unpack_from(self._map, self._slot_offsets[name])
         return written_at
 
     def line(self, name: bytes, step: int, now: float) -> list[Point | None]:
-        """Return the stored points of a queue's ring, the oldest first, with None for a step that
-        has none. A rate is the number of events divided by the whole step, even if only part of the
-        step was recorded."""
+        """Return the points for the line of a queue's plot, the oldest first, with None for a step
+        that has none. `step` is the step length in seconds, one of STEPS.
+
+        `into`, `out` and `failed` are enqueues, acknowledgements and failures per second. They are
+        averaged over the whole step, even if only part of it was recorded."""
         by_moment = {
             moment: Point(ready, leased, into, out, failed)
             for moment, _, failed, ready, leased, into, out in self._stored_points(name, step)
@@ -312,12 +321,12 @@ class Rings:
         ticks = {moment: _ticks(watched) for moment, watched, *_ in self._stored_points(ALL, step)}
         return [ticks.get(moment, 0) / _TICKS for moment in _moments(step, now)]
 
-    def _stored_points(self, name: bytes, step: int) -> Iterable[tuple]:
+    def _stored_points(self, name: bytes, step_s: int) -> Iterable[tuple]:
         """Return the unpacked fields of each point in a queue's ring, in the order of the file."""
         if name not in self._slot_offsets:
             return ()
-        offset = _ring(self._slot_offsets[name], step)
-        return _POINT.iter_unpack(self._map[offset : offset + _RING_BYTES])
+        ring_offset = _ring(self._slot_offsets[name], step_s)
+        return _POINT.iter_unpack(self._map[ring_offset : ring_offset + _RING_BYTES])
 
     # --- events
 

@@ -107,7 +107,8 @@ async def read_log(call: Call) -> Response:
 
 
 async def folder(call: Call) -> Response:
-    """List the keys in a folder."""
+    """List the keys and subfolders in a folder, which is a key prefix that ends in a slash. The
+    stream supplies the address of the leader, from which the keys are read."""
     return answers.document(
         await keys.list_folder(
             stream_of(call), call.client, call.given.get("in", b""), call.given.get("after", b"")
@@ -116,7 +117,8 @@ async def folder(call: Call) -> Response:
 
 
 async def search_keys(call: Call) -> Response:
-    """Search some of the keys in a folder and its subfolders."""
+    """Search the keys below a folder, which is a key prefix that ends in a slash. One request
+    examines a limited number of keys, and returns a cursor for the next request."""
     given = call.given
     return answers.document(
         await keys.search(

@@ -26,10 +26,10 @@ def number_up_to(most: int) -> Callable[[str], int]:
 def stream_of(call: Call) -> Stream:
     """Return the `Stream`, which polls the cluster for all open dashboards. Raises Problem (404) if
     this process serves no dashboard."""
-    page = call.service.page
-    if page is None:
+    stream = call.service.page  # the service's part for the dashboard is the stream
+    if stream is None:
         raise Problem(404, "this web process does not serve the dashboard")
-    return page
+    return stream
 
 
 def page_route(path: str, answer: Any, *parameters: Parameter) -> Route:

@@ -46,13 +46,14 @@ class Stream:
         has_tokens: bool = False,
         other_shards: OtherShards | None = None,
     ) -> None:
-        self._login: Object = {}  # added to every moment
+        # Added to every moment. It tells the dashboard that its users have to log in with a token.
+        self._login: Object = {}
         if has_tokens:
             self._login = {"login": True}
         self._other_shards = other_shards
         self.observer = observer
         self.is_read_only = is_read_only
-        self.rings = _open_rings(plots)
+        self.rings = _open_rings(path=plots)  # stores the points of the plots, and the timeline
         self._recorder = Recorder(self.rings)
         self.events = Events(self.rings)
         self.report: ClusterReport | None = None  # the newest report
@@ -66,6 +67,7 @@ class Stream:
         self._next_moment: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._cluster_id = b""  # the cluster of the first leader that was seen
         self._is_shard = False  # whether that cluster is a shard
+        # If another cluster replaces this one, this future gets the message for the process's exit.
         self.replaced: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
     def of_shard(self, observer: Observer) -> "Stream":
@@ -128,25 +130,25 @@ class Stream:
             self._publish(moment | self._login)  # `_login` is empty unless the cluster has tokens
 
     def _check_cluster(self, report: ClusterReport) -> None:
-        """Detect that the cluster has been replaced: another cluster has a leader, and no node of
-        the first one answers.
+        """Detect that the cluster that this process first saw has been replaced: another cluster
+        has a leader, and no node of the original cluster answers.
 
         The process's clients cannot move to another cluster, so it has to exit. The future
-        `replaced` then gets the message to exit with."""
+        `replaced` then gets the message to exit with. This does not apply if the original cluster
+        is one shard of a store, because the process also serves the other shards."""
         leader = report.view.leader
         if leader is None or self.replaced.done():
             return
         self._cluster_id = self._cluster_id or leader.cluster_id
-        first_id = self._cluster_id
-        if report.look.shard and first_id == leader.cluster_id:
-            # The process also serves the store's other shards, so it never exits for this one.
+        original_id = self._cluster_id
+        shard_number = report.look.shard  # 0 for an unsharded cluster
+        statuses = report.look.answered.values()
+        if shard_number and original_id == leader.cluster_id:
             self._is_shard = True
-        elif not self._is_shard and all(
-            status.cluster_id != first_id for status in report.look.answered.values()
-        ):
+        elif not self._is_shard and all(status.cluster_id != original_id for status in statuses):
             self.replaced.set_result(
                 f"{leader.address} now belongs to cluster {leader.cluster_id.hex()}, but this "
-                f"process served cluster {first_id.hex()}: restart it to serve the new cluster"
+                f"process served cluster {original_id.hex()}: restart it to serve the new cluster"
             )
 
     async def newest(self) -> ClusterReport:
@@ -162,8 +164,11 @@ class Stream:
         if report.view.leader is None:
             raise Problem(503, "The cluster has no leader. Retrying automatically.")
         address = report.view.leader.address
-        if shard_of(report):
-            return OwnPart(address)  # with this type of str, a listing covers only this shard
+        is_shard = shard_of(report) != 0
+        if is_shard:
+            # OwnPart is a subclass of str. Given such an address, the client lists only the keys,
+            # queues or schedules on this shard, and not those of the whole store.
+            return OwnPart(address)
         return address
 
     # --- sending to dashboards
@@ -201,7 +206,8 @@ class Stream:
         try:
             if self._watchers == 1:
                 self._first_watcher_came.set()
-            if _is_old(self._moment.get("time", 0.0)):  # none is made while no dashboard is open
+            # Moments are made only while a dashboard is open, so the current one may be stale.
+            if _is_old(self._moment.get("time", 0.0)):
                 await asyncio.shield(self._next_moment)
             while True:
                 if sent_number == self._number:
