@@ -73,21 +73,27 @@ class Source:
 
     def __init__(self, client: AsyncClient, topic: Topic, start: Place) -> None:
         self.topic = topic
-        self.is_over = False
+        self.is_over = False  # the watch has ended, so no further events will arrive
         self._is_gapless = True  # False once the watch has had to skip changes
         self._dropped_up_to = start  # the buffer lacks the events up to this place
         self._received_up_to = start  # all events up to this place have arrived
-        # The buffer. An event whose place is None goes to every reader, wherever that started.
+        # The buffer has server-sent events with their places. Comments, and all events after a gap,
+        # have None as their place, which means that no reader skips them.
         self._events: deque[tuple[Place | None, bytes]] = deque()
         self._oldest_number = 0  # the sequence number of the oldest event in the buffer
         self._bytes = 0  # the size of the events in the buffer
         self._readers: set[Reader] = set()
         self._event_added: asyncio.Future[None] | None = None  # readers wait on this
-        # Set only while a new event waits for room in the buffer.
-        self._room_freed: asyncio.Future[None] | None = None
+        # None, except while a new event does not fit into the buffer. Readers complete the future.
+        self._waiting_for_room: asyncio.Future[None] | None = None
         # A watch begins after the given entry, and `start` may be within its entry, so go back one.
         self._watch = AsyncWatching(
-            client, topic.what, topic.name, start.entry - 1, None, self._say
+            client,
+            topic.what,  # whether the name is a key, a prefix or a queue
+            topic.name,
+            start.entry - 1,
+            None,  # no particular node has to answer
+            self._say,  # passes the watch's notices on to the readers, as comments
         )
         self._task = asyncio.create_task(self._run())
 
@@ -114,33 +120,36 @@ class Source:
         watch = self._watch
         if self.topic.what == QUEUE:
             return behind(event.index)
-        if watch.place is not None:
+        if watch.place is not None:  # the place of this event, or None if it is part of a listing
             return Place(*watch.place)
-        # An event without a place belongs to a listing, so the watch has skipped changes.
+        # The event belongs to a listing, so the watch has skipped changes.
         self._is_gapless = False
-        if watch.is_listing:  # a reader that stops within a listing needs all of it again
-            return FIRST
-        return behind(event.index)
+        if watch.is_listing:  # more events of the listing follow
+            return FIRST  # the earliest place, so a reader that stops here gets it all again
+        return behind(event.index)  # the last event of the listing
 
     def _say(self, text: str) -> None:
-        """Add a comment line, which people can read and programs skip. The comment is dropped if
-        the buffer is full, because only events make room."""
+        """Add a comment line, which people can read and programs skip. If the buffer is full, the
+        comment is dropped: only `_add_event` removes old entries, or waits for readers."""
         if self._bytes <= HELD_BYTES:
             line = " ".join(text.split()).encode("utf-8", "backslashreplace")
+            # In server-sent events, a comment starts with a colon. No reader skips it (place None).
             self._append(None, b": %b\n\n" % line)
 
     async def _add_event(self, place: Place, data: bytes) -> None:
         """Add an event to the buffer. If it is full, first drop old events or wait for readers."""
         while self._events and self._bytes + len(data) > HELD_BYTES:
             if not self._drop_oldest():
-                self._room_freed = asyncio.get_running_loop().create_future()
-                # Wake up when a reader takes events, or else to check again for stalled readers.
-                await asyncio.wait([self._room_freed], timeout=_LOOK_S)
-        self._room_freed = None
+                self._waiting_for_room = asyncio.get_running_loop().create_future()
+                # Wake up when a reader takes events, or after _LOOK_S to check for stalled readers.
+                await asyncio.wait([self._waiting_for_room], timeout=_LOOK_S)
+        self._waiting_for_room = None
         self._received_up_to = place
         if self._is_gapless:
             self._append(place, data)
-        else:  # after a gap, every reader needs the event, wherever it started
+        else:
+            # After a gap, places no longer show which events a reader already has. So store the
+            # event without a place, and no reader skips it.
             self._append(None, data)
 
     def _drop_oldest(self) -> bool:
@@ -151,6 +160,7 @@ class Source:
             reader for reader in self._readers if reader.number <= self._oldest_number
         ]
         for reader in needing_oldest:
+            # A reader is active if it is waiting in `take` for new events, or took some recently.
             if reader.waits or clock() - reader.took_at <= STALLS_S:
                 return False
         for reader in needing_oldest:
@@ -159,7 +169,7 @@ class Source:
         place, data = self._events.popleft()
         self._oldest_number += 1
         self._bytes -= len(data)
-        self._dropped_up_to = place or self._dropped_up_to
+        self._dropped_up_to = place or self._dropped_up_to  # a comment, for example, has no place
         return True
 
     def _append(self, place: Place | None, data: bytes) -> None:
@@ -174,9 +184,12 @@ class Source:
     # --- reading from the buffer
 
     def has(self, start: Place, is_known: bool) -> bool:
-        """Return whether this source can deliver all events after `start`. A reader may name a
-        place that the log has not reached. So unless the caller knows that it has (`is_known`), the
-        source itself must have reached `start`."""
+        """Return whether this source can deliver all events after `start`, the place at which a new
+        reader wants to begin.
+
+        A reader may name a place that the log has not reached yet. `is_known` means that the log
+        has certainly reached `start`. Without it, the source itself must have reached that
+        place."""
         if self.is_over:
             return False
         if self.topic.what == QUEUE:  # a queue's reader needs only the newest size
@@ -189,18 +202,19 @@ class Source:
         """The latest place up to which the source has received every watched change. It may be
         later than the newest event."""
         watch = self._watch
-        # The watch's own position cannot be used if an event that it has delivered still waits for
-        # room, if it has ended, or if it is within a listing.
-        if self._room_freed is not None or self._task.done() or watch.is_listing:
+        # The watch's own position cannot be used in three cases: its last event is not in the
+        # buffer yet, the watch has ended, or the watch is within a listing.
+        if self._waiting_for_room is not None or self._task.done() or watch.is_listing:
             return self._received_up_to
         return max(self._received_up_to, behind(watch.index))
 
     def enter(self, start: Place) -> Reader:
-        """Add and return a reader that wants the events after `start`."""
-        number = self._oldest_number
-        if self.topic.what == QUEUE:  # only the newest size matters, so start at the last event
-            number = max(number, self._oldest_number + len(self._events) - 1)
-        reader = Reader(number, start)
+        """Add and return a reader that wants the events after `start`. The reader begins at the
+        oldest event in the buffer, and `take` skips the events up to `start`."""
+        sequence_number = self._oldest_number  # the events are numbered as they enter the buffer
+        if self.topic.what == QUEUE:  # for a queue only the newest size matters, so start there
+            sequence_number = max(sequence_number, self._oldest_number + len(self._events) - 1)
+        reader = Reader(sequence_number, start)
         self._readers.add(reader)
         return reader
 
@@ -213,41 +227,43 @@ class Source:
 
     async def take(self, reader: Reader, wait_s: float) -> bytes:
         """Return the reader's next events, and wait up to `wait_s` for some. The result is empty if
-        none arrived in time, if the source has ended, or if the reader was left behind."""
+        none arrived in time, if the source has ended, or if the reader was left behind
+        (`reader.is_left`)."""
         data = self._take_buffered(reader)
         if not (data or self.is_over or reader.is_left):
             if self._event_added is None or self._event_added.done():
                 self._event_added = asyncio.get_running_loop().create_future()
-            reader.waits = True
+            reader.waits = True  # keeps the source from taking it for a stalled reader
             await asyncio.wait([self._event_added], timeout=wait_s)
             reader.waits = False
             data = self._take_buffered(reader)
         return data
 
     def _take_buffered(self, reader: Reader) -> bytes:
-        """Return the reader's next events from the buffer, about _PIECE_BYTES at most, and wake an
-        event that waits for room."""
-        if reader.is_left:
+        """Return the reader's next events from the buffer, about _PIECE_BYTES at most. If the
+        source is waiting for room in the buffer, wake it."""
+        if reader.is_left:  # it was left behind
             return b""
         reader.took_at = clock()
         taken = []
         size = 0
-        for place, data in islice(self._events, reader.number - self._oldest_number, None):
+        next_position = reader.number - self._oldest_number  # `number` is that of its next event
+        for place, data in islice(self._events, next_position, None):
             reader.number += 1
-            # Skip the events that the reader had before it started. The bits of an index above
-            # INDEX_BITS name the shard. So if a queue has moved to a shard with a lower number, its
-            # events are new although their places are lower.
+            # Take only the events that are new to the reader.
             if (
-                place is None
+                place is None  # a comment, or an event after a gap
                 or place > reader.start
+                # The high bits of an entry's number name its shard. If a queue has moved to a shard
+                # with a lower number, its events are new although their places are lower.
                 or place.entry >> INDEX_BITS < reader.start.entry >> INDEX_BITS
             ):
                 taken.append(data)
                 size += len(data)
                 if size >= _PIECE_BYTES:
                     break
-        if self._room_freed is not None and not self._room_freed.done():
-            self._room_freed.set_result(None)
+        if self._waiting_for_room is not None and not self._waiting_for_room.done():
+            self._waiting_for_room.set_result(None)
         return b"".join(taken)
 
     def place_of(self, reader: Reader) -> Place:

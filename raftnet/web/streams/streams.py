@@ -54,24 +54,26 @@ class Streams:
         present, and a stream of one key begins with that key's current value."""
         # A queue's stream sends only its newest size, so it can start at FIRST without a read.
         if start is not None or topic.what == QUEUE:
-            return self._pieces(topic, start or FIRST, is_known=start is None, first=b"")
+            # The log has always reached FIRST, but a caller's `start` may lie in the future.
+            is_start_reached = start is None
+            return self._pieces(topic, start or FIRST, is_start_reached, initial_data=b"")
         # Read the key, which also gives the current log index. For a prefix only that index is
         # needed, so any key will do; "-" stands in for the empty prefix.
         item = await self._client.kv_get(topic.name or b"-")
         index = self._client.read_index or 0
-        first = b""
+        initial_data = b""
         if topic.what == KEY and item is not None:
             event = Event(PUT, topic.name, item.version, index, item.value)
-            first = b"data: %b\n" % json_line(watched_object(event))
-        return self._pieces(topic, behind(index), is_known=True, first=first)
+            initial_data = b"data: %b\n" % json_line(watched_object(event))
+        return self._pieces(topic, behind(index), is_start_reached=True, initial_data=initial_data)
 
     async def _pieces(
-        self, topic: Topic, start: Place, is_known: bool, first: bytes
+        self, topic: Topic, start: Place, is_start_reached: bool, initial_data: bytes
     ) -> AsyncIterator[bytes]:
-        """Yield the bytes of a stream. `is_known` means that the log has certainly reached `start`.
-        `first` is the data line of an initial event, or empty."""
-        yield b"retry: %d\nid: %b\n%b\n" % (_RETRY_MS, str(start).encode(), first)
-        source = self._source(topic, start, is_known)
+        """Yield the bytes of a stream. `is_start_reached` means that the log has certainly reached
+        `start`. `initial_data` is the data line of an initial event, or empty."""
+        yield b"retry: %d\nid: %b\n%b\n" % (_RETRY_MS, str(start).encode(), initial_data)
+        source = self._source(topic, start, is_start_reached)
         reader = source.enter(start)
         try:
             while True:
@@ -87,11 +89,13 @@ class Streams:
             if source.is_over:
                 self._forget(source)
 
-    def _source(self, topic: Topic, start: Place, is_known: bool) -> Source:
-        """Return a source that has all events after `start`. Start a new one if there is none."""
+    def _source(self, topic: Topic, start: Place, is_start_reached: bool) -> Source:
+        """Return a source that has all events after `start`. Start a new one if there is none.
+        Unless the log has certainly reached `start` (`is_start_reached`), only a source that has
+        reached it fits."""
         sources = self._sources.setdefault(topic, [])
         for source in sources:
-            if source.has(start, is_known):
+            if source.has(start, is_start_reached):
                 return source
         sources.append(Source(self._client, topic, start))
         return sources[-1]
