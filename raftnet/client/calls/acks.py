@@ -235,8 +235,9 @@ class AckPipeline(abc.ABC):
     def _forget_session(self, was_interrupted: bool = False) -> None:
         """Mark all unconfirmed acknowledgements as unsent, so that a new session repeats them.
 
-        `was_interrupted` says that an exception such as Ctrl-C has ended the old session. A stale
-        receipt in the repeat is then not reported as a lost lease.
+        `was_interrupted` says that an exception such as Ctrl-C has ended the old session. The first
+        acknowledgement may have been executed, which makes the receipt stale. So a stale receipt in
+        the repeat is then not reported as a lost lease.
         """
         messages = []
         for batch in (self._moved, *self._sent.values()):

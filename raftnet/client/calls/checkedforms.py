@@ -17,7 +17,7 @@ In the checked form, an enqueue's result is longer, so the two cannot be confuse
 DESCRIBE shows that a reply is in that form.
 
 A *piece* is a command without its length prefix, so its first byte is the number of its operation.
-LISTS are the operations of transactions.
+LISTS has the numbers of the commands that are transactions.
 """
 
 import struct

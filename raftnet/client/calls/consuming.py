@@ -78,7 +78,7 @@ class ConsumeLoop:
             raise MalformedError(f"auto_ack must be True or False, not {auto_ack!r}")
         self.held = HeldLeases(lease_ms / 1000, say)
         self.lease_s = lease_ms / 1000
-        self.extend_every_s = lease_ms / 1000 / EXTENDS  # EXTENDS times within one lease
+        self.extend_every_s = lease_ms / 1000 / EXTENDS
         self._caller = caller  # the client's state for the calling thread or task
         self._queue = queue
         self._prefetch = prefetch

@@ -22,7 +22,7 @@ _LEASE_VERBS: tuple[Verb | Literal["extend"], ...] = ("ack", "nack", "release", 
 
 def execute(caller: CallerState, operations: list[dict], when: list[dict] | None) -> Steps[list]:
     """Run all operations if all conditions in `when` hold, and return a value for each."""
-    older_form, readers = encode_list(operations, when)  # the encoded command
+    older_form, readers = encode_list(operations, when)
     # If this call's outcome is unknown, the user can repeat (resume) it. The client recognizes the
     # repeat by comparing `marked`. So `marked` must not depend on the current time.
     marked = older_form

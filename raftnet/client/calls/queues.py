@@ -55,8 +55,8 @@ class Moved(int):
     """How many messages were moved or removed.
 
     `left` is how many messages the queue still holds. `in_vain` is how many of those, at the head
-    of the queue, were examined but could not be moved. The others were not examined. `in_vain` is 0
-    unless the operation stopped for lack of messages to move.
+    of the queue, were examined but could not be moved. The others were not examined. A redrive that
+    has used REDRIVE_WITH always reports `in_vain` equal to `left`, even if it stopped at its limit.
     """
 
     left: int
@@ -326,9 +326,9 @@ def redrive(
     if not moved.in_vain or has_examined_all:
         return moved
 
-    # REDRIVE has stopped at a long run of messages that are not dead letters, without examining the
-    # rest of the queue. The newer command REDRIVE_WITH can skip such a run. `to` is empty here,
-    # because otherwise every message can move.
+    # REDRIVE has stopped at a long run of messages that it cannot move, without examining the rest
+    # of the queue. The newer command REDRIVE_WITH can skip such a run. `to` is empty here, because
+    # otherwise every message can move.
     if limit is None:
         limit = moved + moved.left
     try:

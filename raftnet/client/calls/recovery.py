@@ -204,7 +204,8 @@ class Recovery:
         """Return the number to which the counters jump after the loss of a shard.
 
         The lost shard's counters are unknown. So the number is derived from the current time, and
-        grows faster than counters normally do. Raises RefusedError if the date is implausible.
+        grows faster than counters normally do. A restore from a backup makes the same jump. Raises
+        RefusedError if the date is implausible.
         """
         counter = counters.number_at(self._now())
         if counter is None:
