@@ -43,7 +43,10 @@ class Links(Protocol):
         """Send all waiting frames now."""
 
     def dial(self) -> None:
-        """Open and close connections to other nodes, because the set of peers may have changed."""
+        """Open and close connections to other nodes.
+
+        `NodeState.dial_targets()` may have changed, and so may the nodes that may connect here.
+        """
 
 
 class Disk(Protocol):

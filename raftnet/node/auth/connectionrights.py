@@ -58,7 +58,8 @@ class ConnectionRights:
         self._removals = -1  # the machine's count of removed tokens at the last `follow_removals`
         self._next_expiry_ms = _NEVER_MS  # no token in use expires before this Unix time
         # For the statistics, which warn of expiries: the tokens with an expiry that have connected
-        # here, even if they are gone now. name -> (ID, Unix expiry, `state.now_ms` of the last use)
+        # here, even if those connections are closed now.
+        # name -> (ID, Unix expiry, `state.now_ms` of the last use)
         self._last_uses: dict[str, tuple[int, int, int]] = {}
 
     # --- connections come and go

@@ -223,7 +223,7 @@ class Memory:
         if self._memory_gauge.level == _Level.FULL:
             self._trim_caches()
         self._measure_own(releases_free=self._track_shrinking())
-        self.reserve.measured()  # tells the reserve that there is a new measurement
+        self.reserve.measured()
         self._judge()
 
         # Measure again before fast growth could fill the memory or the disk.

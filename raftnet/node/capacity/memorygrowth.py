@@ -99,13 +99,13 @@ class Growth:
         self._published: dict[tuple[bytes, int, bool], tuple[int, int, int]] = {}
         self.links = links
         self.changes_links = False
-        self.bytes = self._freed = 0  # the memory that the data needs, and that the commands free
+        self.bytes = self._freed = 0
         # The memory for the bodies of acknowledged and of new plain messages. Bodies may be paged
         # or shared, so these are kept apart (see net_bytes).
         self._acked_body_bytes = self._plain_body_bytes = 0
-        self.others = 0  # the memory for leases, events, replies and sessions
-        self.brought = self.taken = 0  # the bytes of users' data that the commands add, and remove
-        self.largest = 0  # the size of the largest command that adds data
+        self.others = 0
+        self.brought = self.taken = 0
+        self.largest = 0
         self.parcel_limit = 0  # the most bytes to pack for a move to another shard; 0: no move
         self.targets: dict[bytes, Queue] = {}  # the queues that get messages
         self.zones: list[bytes] = []  # the time zones of the cron schedules that are set

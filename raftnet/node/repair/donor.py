@@ -44,7 +44,6 @@ class Donor:
         """Queue a BODIES request for `answer`, or refuse it. `body` is the frame's payload."""
         state = self._state
         try:
-            # `tag` is the asking member's own number for the request. The reply repeats it.
             tag, cluster_id, wanted = decode_bodies(body)
         except MalformedError as error:
             state.refuse(client, request_id, ErrorCode.BAD_REQUEST, str(error))
@@ -71,7 +70,6 @@ class Donor:
         state = self._state
         if state.machine.is_lent:
             return
-        # The asking member recognizes the reply by `tag`, its own number for the request.
         client, request_id, tag, wanted = self.waiting.pop(0)
         bodies = _look_up(state.machine, wanted, state.damage.pages)
         if self._second_machine is not None:

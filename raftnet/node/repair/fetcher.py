@@ -87,8 +87,9 @@ class Fetcher:
     ) -> Steps[dict[str, Any]]:
         """Send a request to each address, and return the replies that arrive in time, by address.
 
-        A refusal is returned as None. The time limit is `timeout_factor` times the election
-        timeout. `fits` says whether a reply belongs to this request; other replies are ignored.
+        A refusal is returned as None. The time limit is `timeout_factor` times the longest
+        election timeout of any voter. `fits` says whether a reply belongs to this request; other
+        replies are ignored.
         """
         state = self._state
         replies = {}

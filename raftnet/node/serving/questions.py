@@ -177,7 +177,7 @@ class Questions:
 
         if not self._pages or machine.is_lent:
             return
-        client, request_id, page = self._pages[0]
+        client, request_id, page = self._pages[0]  # pages are scanned one after the other
         while page.go_on(machine):  # True while queues are left to visit
             if clock() > until:
                 return

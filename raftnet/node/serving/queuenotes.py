@@ -97,8 +97,8 @@ def _keeps_losing(queue: Queue, losses: ExpirySeries, now_ms: int) -> bool:
 
     A queue is *served* if it has a consumer and is not paused.
     """
-    if is_served(queue, now_ms) and not losses.was_served:  # a consumer has just returned
-        return False
+    if is_served(queue, now_ms) and not losses.was_served:
+        return False  # since the last expiry, a consumer has returned or the queue was resumed
     duration_ms_min = NO_CONSUMER_MS
     if losses.was_served:  # the queue was served at the last expiry
         duration_ms_min = NO_PROGRESS_MS  # wait longer for a note, because a job may just be slow

@@ -87,10 +87,7 @@ class Footprint:
             self._at_order = self.free_bytes, self.state_bytes, index
 
     def made(self, size: int) -> None:
-        """Record the real size of the finished snapshot, to correct later estimates.
-
-        `_correction` is a pair of an estimate and the real size that belonged to it.
-        """
+        """Record the real size of the finished snapshot, to correct later estimates."""
         self._estimate_of_made = self._estimate_of_ordered
         if self._is_for_freeing_space:
             self._correction = self._estimate_of_ordered, size
@@ -148,7 +145,7 @@ class Footprint:
             self._at_order = None
         if self._at_order is not None and self.free_bytes is not None:
             old_free_bytes, old_state_bytes, index = self._at_order
-            new_log_bytes = state.store.bytes_behind(index)  # the log after entry `index`
+            new_log_bytes = state.store.bytes_behind(index)
             grown = new_log_bytes + max(0, self.state_bytes - old_state_bytes)
             self.free_bytes = max(self.free_bytes, old_free_bytes - grown)
 

@@ -3,7 +3,7 @@
 The loop only peeks at a connection's first byte. The socket is passed over a socket pair to the
 process, which answers by itself. The first such connection starts the process. The process exits
 when the pair closes, so also when this node dies. If it exits earlier, the next connection starts
-another one, after a short pause.
+another one, after a short pause. A node without a `Foreign` protocol uses none of this.
 """
 
 import contextlib
@@ -58,7 +58,7 @@ class ForeignProtocol:
         self._now_ms = now_ms
         self._addresses = addresses
         self._process: _Process | None = None
-        self._earliest_start_ms = 0  # the earliest time of the next start
+        self._earliest_start_ms = 0
 
     def watch(self, connection: Connection) -> None:
         """Wait for the first byte of a new connection from which nothing has been read."""
