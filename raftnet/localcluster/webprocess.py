@@ -31,7 +31,7 @@ class WebProcess(NodeProcess):
         address = f"{HOST}:{port}"
         arguments = ["-s", ",".join(cluster.addresses), "--listen", address]
         # --plots names the file with the data of the dashboard's plots. It is kept beside the
-        # nodes' data, unless that is in the default directory.
+        # nodes' data. If that is in the default directory, the option's default is the same path.
         if cluster.directory != default_directory(cluster.addresses):
             arguments += ["--plots", os.path.join(cluster.directory, f"web-{port}.plots")]
         arguments += secret_options(cluster)

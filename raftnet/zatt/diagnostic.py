@@ -42,8 +42,9 @@ def are_members(value: object, members: list[Node]) -> bool:
 def describe(status: NodeStatus, told: Statistics) -> Diagnostic:
     """Return the answer to a `diagnostic` request. `told` has the node's statistics.
 
-    The names in the answer are zatt's. In `stats`, "read" and "write" count the reads and writes
-    that the node has answered since it started, and "append" is the index of its last log entry.
+    The names in the answer are zatt's. In `stats`, "read" counts the reads that the node has
+    answered since it started, and "write" the writes that it has executed as the leader in that
+    time. "append" is the index of its last log entry.
     """
     numbers = told.numbers
     addresses = {member.node_id: member.address for member in status.members}

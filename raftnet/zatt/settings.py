@@ -8,9 +8,11 @@ of `--config`, and the environment. The file is JSON, in either of the forms tha
 
 The second form does not say which node to start, and neither does a file that all nodes share. The
 node is then chosen by its id, by its address and port, or by its port alone. Failing that, it is
-the only listed node on this machine. An id counts only if no higher layer gives an address or port.
-The listed nodes are the *members*. The file lists them all. The command line and the environment
-list only the *remote* ones, without the node to start.
+the only listed node on this machine. An id counts only if no higher layer gives an address or port,
+and it overrides the address and port of lower layers.
+
+The listed nodes are the *members*. The file usually lists them all. The command line and the
+environment list only the *remote* ones, without the node to start.
 
 Any other name in the file is an option of `raftnet node`. Invalid settings raise a MalformedError
 that says what to do.
@@ -60,7 +62,7 @@ class Layer:
     members: dict[str, str] = field(default_factory=dict)  # addresses by id, or by index from 0
     secrets: list[str] = field(default_factory=list)  # paths, the newest first
     has_ids: bool = False  # the keys of `members` are ids, and not indexes
-    includes_own_node: bool = False  # `members` includes this node, and not only the remote ones
+    includes_own_node: bool = False  # `members` may include this node, besides the remote ones
     others: list[str] = field(default_factory=list)  # further options of `raftnet node`
 
     @property
@@ -234,7 +236,7 @@ def _host_and_port(address: object, port: int | None) -> tuple[str | None, int |
         if port is None:
             port = included_port
     if host == "localhost":
-        host = HOST  # 127.0.0.1, so that both spellings give the same address
+        host = HOST  # the host is compared as text with the members' hosts, which use 127.0.0.1
     return host, port
 
 
@@ -441,7 +443,7 @@ def _layer_of_json(settings: object) -> Layer:
     for name, value in settings.items():
         if name == "cluster":
             layer.members = _read_members(value)
-            layer.includes_own_node = True  # the file lists all members, not only remote ones
+            layer.includes_own_node = True  # unlike the other layers, the file may list this node
             layer.has_ids = isinstance(value, dict)
         elif name == "storage":
             if not isinstance(value, str):
@@ -502,7 +504,7 @@ def _read_members(value: object) -> dict[str, str]:
         host, port = parse_address(host_port_text)
         members[str(id_or_index)] = _address(host, port)
     has_duplicates = len(set(members.values())) < len(members)
-    # A list may merely repeat a node. But in a dict, two ids would claim the same address.
+    # A list may repeat a node: the plan names each founder only once.
     if has_duplicates and isinstance(value, dict):
         raise MalformedError(f"two nodes have the same address: {_listed(members)}")
     return members

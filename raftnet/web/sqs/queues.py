@@ -368,8 +368,8 @@ async def purge_queue(call: Call) -> Object:
     await call.client.queue(entry.name).purge(leased=True)
     if is_fifo(entry.name) and (entry.description.configured or entry.description.dedup_ids):
         # The cluster forgets the ids that are older than the deduplication window. So set the
-        # window to 0, and then restore it. This leaves the queue *configured*: it has stored
-        # settings, and exists even when empty. So an unconfigured queue without ids is left alone.
+        # window to 0, and then restore it. As a side effect, a queue that had no stored settings
+        # becomes *configured*, and the cluster then keeps it even when it is empty.
         window = entry.settings["dedup_window"]
         await call.client.execute(
             [

@@ -1,8 +1,9 @@
 """Repeats: recent answers of ReceiveMessage, so that a retry gets the same messages.
 
-An *attempt* is one HTTP request. The attempts of one *call* share an id, and may overlap in time.
-Their messages go back to the queue only when every attempt has ended and no answer has arrived at
-the client. An answer that has arrived is *kept* for a while, in this web process only.
+An *attempt* is one HTTP request. The attempts of one *call* share an id. They may overlap in
+time, but they lease one after another. Their messages go back to the queue only when every attempt
+has ended and no answer has arrived at the client. An answer that has arrived is *kept* for a while,
+in this web process only.
 """
 
 import asyncio
