@@ -11,7 +11,6 @@ QUOTES = {"“": "”“", "„": "“”", "‘": "’", "«": "»", "»": "«"
 
 def describe_name(name: str) -> str:
     """Return a phrase for the characters in the name that are surely unintended, or ""."""
-    # QUOTES maps each opening quote to the quotes that can close it.
     if len(name) > 1 and name[-1] in QUOTES.get(name[0], ""):
         return "typographic quotes, which the shell does not remove"
     if name.endswith("\r") and "\n" not in name:

@@ -24,8 +24,8 @@ def shell_word(text: str) -> str:
     """
     if text.isprintable() and "`" not in text:
         return shlex.quote(text)
-    # Use the form $'...', in which any byte can be written in octal. That is also done for ' and
-    # \, which are special in this form, and for !, which is special in an interactive shell.
+    # Use the form $'...', in which any byte can be written in octal. That is done for all
+    # but printable ASCII, for ' and \, which are special in this form, and for ` and !.
     pieces = []
     for byte in text.encode("utf-8", "surrogateescape"):
         is_printable_ascii = 32 <= byte < 127

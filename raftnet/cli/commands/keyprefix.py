@@ -160,8 +160,8 @@ class Deletion:
     def _delete(self, keys: list[tuple[bytes, int]]) -> None:
         """Delete each key that still has the given version.
 
-        A key may have expired or changed, for example because its failed job is being retried. Then
-        the transaction fails, and each half is tried separately until the changed key is alone.
+        A redrive can make a result pending again, and that key must stay. If a key has changed or
+        expired, the transaction fails, and each half is tried separately until that key is alone.
         """
         try:
             self._client.execute(  # a transaction: the operations, and then their conditions
@@ -174,8 +174,7 @@ class Deletion:
                 raise
             half = len(keys) // 2
             if half:
-                # The earlier keys may be expiring one after another, and each expiry would fail
-                # another transaction. So start with the later keys.
+                # Start with the later keys, because the earlier ones may be expiring.
                 self._delete(keys[half:])
                 self._delete(keys[:half])
             else:  # this one key has changed; it counts as kept unless it no longer exists

@@ -239,7 +239,7 @@ def _candidates(place: Place, word: str, names: Names | None) -> list[tuple[str,
     """
     if place.option is not None:  # the previous word is an option that needs a value
         return _values(place.option, place, word, names)
-    if word.startswith("-") and not place.options_have_ended:  # `only_texts` is true after --
+    if word.startswith("-") and not place.options_have_ended:
         option, equals, typed_value = word.partition("=")
         if not equals:
             return [(name, True) for name in options_of(place.parser)]

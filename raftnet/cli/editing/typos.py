@@ -72,8 +72,7 @@ def meant(words: list[str], parser: Callable[[], argparse.ArgumentParser]) -> li
         if "--resume" in corrected:  # a line break may have split the option's long value
             corrected = _with_resume_token_rejoined(corrected, corrected.index("--resume") + 1)
         if "enqueue" in corrected or "schedule" in corrected:
-            # These commands would take the s of `--delay 10 s` for a message. The check gets the
-            # literal words too, because it looks at what follows the s.
+            # These commands would take the s of `--delay 10 s` for a message.
             _refuse_time_unit_as_message(corrected + literal)
     except MalformedError as error:
         raise ValueError(str(error)) from error
