@@ -70,12 +70,13 @@ class Compactor:
                 self._work_left -= work
 
     def look(self) -> None:
-        """Write the pages that are waiting, and continue the sweep. The node calls this
-        periodically, so that pages are also written and freed while no requests arrive."""
+        """Do the periodic work: write the waiting pages to disk, and continue the sweep. The node
+        calls this regularly, so that pages are also written and freed while no requests arrive."""
         pager = self._pager
         if pager.has_pages and pager.store is not None:
             pager.write_idle()
-            # Treat this call as input, which counts down to the next check and drives the sweep.
+            # Count this call as input. After a certain amount of input, `check` decides again
+            # whether to page new bodies and whether to start a sweep.
             pager.unchecked_bytes_left -= _INPUT_BYTES_PER_LOOK
             if pager.unchecked_bytes_left < 0:
                 self.check()

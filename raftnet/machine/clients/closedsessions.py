@@ -63,10 +63,13 @@ class ClosedSessions:
     def _find(self, session_id: bytes) -> tuple[bytearray, int]:
         """Return the session's shard, and the offset of its newest row there or -1 if none."""
         if not self._order:
+            # There are no rows, and the shards may not exist yet. Any empty array will do as the
+            # shard.
             return self._order, -1
         shard = self._shards[hash(session_id) % SHARDS]
         offset = shard.rfind(session_id)
         while offset > 0 and offset % ROW.size:  # a chance match that is not the start of a row
+            # Exclude only its last byte, because the real match may overlap the chance match.
             offset = shard.rfind(session_id, 0, offset + _ID_BYTES - 1)
         return shard, offset
 

@@ -114,12 +114,13 @@ def _shortened(commands: list[bytes], results: list[Result]) -> list[Result]:
                 count, delivery = _unpack_lease(payload)
                 status = LEASED
                 payload = _REFERENCE.pack(delivery, count)
+            # Every other lease command, such as RECEIVE, has the result layout of a LEASE_WITH.
             elif operation in _LEASE_OPERATIONS:
                 count, delivery = _unpack_lease_with(payload)
                 status = LEASED_WITH
                 payload = _REFERENCE.pack(delivery, count)
-            elif operation in LISTS:  # a transaction
-                inner_results = decode_execute_result(payload)
+            elif operation in LISTS:  # a transaction, which is a list of commands
+                inner_results = decode_execute_result(payload)  # one for each of its commands
                 _, inner_commands = decode_list(command)
                 inner_kept = _shortened(inner_commands, inner_results)
                 if inner_kept != inner_results:
@@ -215,20 +216,23 @@ def references(kept: bytes) -> Iterator[tuple[int, int]]:
 
 
 def highest_delivery(kept: bytes, count_max: int) -> int:
-    """Return the highest delivery number that a kept reply from a snapshot refers to.
+    """Return the highest value of the delivery counter that a kept reply refers to.
 
-    Raises MalformedError if the reply is invalid, or a lease in it has more than `count_max`
-    messages.
+    A delivery number has a value of the cluster's delivery counter in its low bits. In a sharded
+    store, its high bits identify the queue's slot. A snapshot's loader checks the result against
+    the counter, so the high bits are left out.
+
+    Raises MalformedError if the reply is invalid, or if one of its references counts more than
+    `count_max` messages.
     """
     highest = 0
     for delivery, count in references(kept):
-        # In a sharded store, the high bits identify the queue's slot. Only the counter matters.
-        first_number = delivery & COUNTER_MASK
-        if first_number == 0 or not 1 <= count <= count_max:
+        first_counter = delivery & COUNTER_MASK
+        if first_counter == 0 or not 1 <= count <= count_max:
             raise MalformedError(
                 "invalid snapshot: a stored lease reply has invalid delivery numbers"
             )
-        highest = max(highest, first_number + count - 1)
+        highest = max(highest, first_counter + count - 1)
     if not highest:
         raise MalformedError("invalid snapshot: a stored lease reply contains no leases")
     return highest
@@ -238,10 +242,11 @@ def highest_delivery(kept: bytes, count_max: int) -> int:
 
 
 def _results_of(reply: bytes) -> list[Result]:
-    """Decode the (status, payload) pairs of a reply."""
+    """Decode the (status, payload) pairs of a reply, whether it is in the sent or the kept form."""
     # The number of results is in the 4 bytes before the form.
     count = int.from_bytes(reply[_FORM_AT - 4 : _FORM_AT], "big")
     results, end = decode_results(reply, _RESULTS_AT, count)
+    # The node encodes replies correctly, so only one that was loaded from a snapshot can fail.
     if end != len(reply):
         raise MalformedError("invalid snapshot: unexpected bytes after the results of a reply")
     return results

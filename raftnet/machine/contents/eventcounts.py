@@ -59,9 +59,9 @@ def begin(queue: Queue) -> None:
 
 
 def hand_over(queue: Queue, to: Queue) -> None:
-    """Add the counts of `queue`, which is no longer used, to those of the queue `to`. That includes
-    the numbers of messages that `begin` recorded as the starting point."""
+    """Add the counts of `queue`, which is no longer used, to those of the queue `to`."""
     to.done += queue.done
+    # These are the numbers of messages that were held and leased when counting began.
     to.held_before += queue.held_before
     to.leased_before += queue.leased_before
     for event, number in enumerate(queue.events or ()):
@@ -71,29 +71,30 @@ def hand_over(queue: Queue, to: Queue) -> None:
 def numbers(held: int, leased: int, done: int, events: Sequence[int]) -> tuple[int, ...]:
     """Return the public counts, in the order of wire.statistics.EVENT_COLUMNS.
 
-    `held` and `leased` say by how much the numbers of held and of leased messages have grown since
-    counting began. `done` is the number of completed messages. The arguments describe one queue, or
-    are sums over several queues.
+    `held` is the number of messages held now, minus the number when counting began. `leased` is the
+    same difference for leases. `done` is the number of completed messages. The arguments describe
+    one queue, or are sums over several queues.
     """
     (
-        dead_by_limit,
-        lease_expired,
+        dead_by_limit,  # became a dead letter at the delivery limit, or by a rejection
+        lease_expired,  # a lease ran out
         nacked,
-        dead_by_ttl,
-        overflow,
+        dead_by_ttl,  # became a dead letter when its time to live ended
+        overflow,  # became a dead letter to make room in a full queue
         redriven,
         rejected,
-        expired,
+        expired,  # was dropped when its time to live ended
         purged,
-        purged_leased,
+        purged_leased,  # is also counted in `purged`
         released,
     ) = events
-    # There is no public column for rejections, so each counts as a nack at the delivery limit.
+    # There is no public column for rejections, so they are reported as nacks.
     nacked += rejected
     returned = nacked + lease_expired
     dead = dead_by_limit + dead_by_ttl + overflow
     dropped = expired + purged
-    # Each message that came is still here or has left. Each lease is still running or has ended.
+    # Each new message has increased `held`, or has left. Each new lease has increased `leased`, or
+    # has ended.
     enqueued = held + done + dead + dropped + redriven
     delivered = leased + done + returned + released + purged_leased
     return (

@@ -8,9 +8,9 @@ equals its *place*, the number that orders it within its priority, so it needs n
 The rows are kept in *runs* of consecutive messages. `expiries` is the queue's sorted index of
 (expiry time, place, message). Of each run, only the message that expires first is in that index.
 
-While the node pages, this set replaces the SortedSet of Messages in `Level.special`, and readers
-cannot tell the difference. A message that is put back after it was taken is stored as a Message
-again.
+Each priority of a queue normally keeps its Message objects in a SortedSet. When the backlog is so
+large that bodies go to disk, an ExpiringSet replaces that set, and readers cannot tell the
+difference. A message that is put back after it was taken is stored as a Message again.
 """
 
 from array import array
@@ -38,8 +38,8 @@ class _Run:
     def __init__(self, priority: int) -> None:
         self.priority = priority
         self.places = array("Q")
-        self.expires = array("Q")
-        self.sent = array("Q")
+        self.expires = array("Q")  # when each message expires, in ms of replicated time
+        self.sent = array("Q")  # when each message was enqueued, likewise
         self.bodies: list[Body] = []
         # The run's entry in Queue.expiries: (expiry time, place, message).
         self.earliest: tuple[int, int, Message] | None = None
@@ -119,8 +119,11 @@ class ExpiringSet(SortedSet):
         return self.after((0,))  # from place 0 on
 
     def after(self, item: tuple[int]) -> Iterator[Any]:
-        """Yield the (place, Message) pairs in order, starting at a place. `item` is the tuple
-        `(place,)`, which sorts just before the pair with that place."""
+        """Yield the (place, Message) pairs that sort after the search key `item`, in order.
+
+        The key is the tuple `(place,)`. It sorts just before the pair with that place, so that pair
+        is included.
+        """
         place = item[0]
         first_run = max(bisect_right(self._starts, place) - 1, 0)
         runs = map(self._runs.__getitem__, range(first_run, len(self._runs)))
@@ -236,10 +239,10 @@ class ExpiringSet(SortedSet):
     ) -> tuple[list[Any], int]:
         """Remove up to `count` compact messages from the start of the first run, for a delivery.
 
-        Stops when another kind of message is next in the queue: one in the base class, or one that
-        has only an id and a body. `plain_ids` has the ascending places of the latter. Also stops
-        before a message that does not fit into `room` bytes, where each takes `overhead` bytes
-        beside its body.
+        Stops when the next message of the queue is not compact. That may be a Message in the base
+        class, or a *plain* message, which has only an id and a body. `plain_ids` has the ascending
+        ids of the plain messages, which are also their places. Also stops before a message that
+        does not fit into `room` bytes, where each takes `overhead` bytes beside its body.
 
         Returns the messages as (place, Message, priority), and the total size of their bodies.
         """
@@ -257,7 +260,8 @@ class ExpiringSet(SortedSet):
         count = bisect_right(totals, room) - 1
         if count <= 0:
             return [], 0
-        items = list(zip(run.places[:count], run.messages(0), repeat(self._priority)))
+        # `zip` stops after `count` rows, so no further Messages are built.
+        items = list(zip(run.places[:count], run.messages(start=0), repeat(self._priority)))
         self._remove(run_index=0, row=0, count=count, expiries=expiries)
         return items, totals[count] - count * overhead
 
@@ -276,8 +280,9 @@ class ExpiringSet(SortedSet):
             del self._runs[run_index], self._starts[run_index]
 
     def give_back(self, count: int) -> None:
-        """Drop about `count` messages to free their memory. A discarded machine is freed in such
-        small steps, so that the node does not stall."""
+        """Give memory back to the system, by destroying about `count` messages. When the node
+        discards a whole state, it frees that state in such small steps, so that it does not
+        stall."""
         while self._runs and count > 0:
             removed = len(self._runs.pop().bodies)
             self._count -= removed

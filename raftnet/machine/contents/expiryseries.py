@@ -16,8 +16,8 @@ class ExpirySeries:
     was_served: bool = False  # the queue had a consumer and was not paused at the last expiry
 
     def add(self, now_ms: int, is_served: bool) -> None:
-        """Count one more expiry. `is_served` says that the queue has a consumer and is not
-        paused."""
+        """Count one more expiry. `is_served` says that the queue now has a consumer and is not
+        paused. Only the value for the latest expiry is kept."""
         self.count += 1
         self.longest_gap_ms = max(self.longest_gap_ms, now_ms - self.last_ms)
         self.last_ms = now_ms

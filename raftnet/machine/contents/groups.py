@@ -37,7 +37,7 @@ class Groups:
             del self.inside[group]
 
     def first_behind(self, group: bytes) -> Message | None:
-        """Return the message of the group that has waited longest, or None."""
+        """Return the first of the messages that are behind in this group, or None."""
         entry = self.behind.first_after((group,))  # (group,) sorts before the group's entries
         if entry is None:
             return None
@@ -53,6 +53,7 @@ class Groups:
 def was_delivered(delayed: Message) -> bool:
     """Return whether a delayed message was delivered before. If so, it waits for a retry, and is
     inside its group."""
-    # A new message's place in the queue's order equals its id. A RELEASE can reset the count of
-    # deliveries to 0, so it gives the message another place to tell it from a new one.
+    # `deliveries` alone is not enough, because a RELEASE can reset that count to 0. But a released
+    # message gets a new `place`, its number in the order of the queue. The place of a message that
+    # was never delivered equals its id.
     return bool(delayed.deliveries) or delayed.place != delayed.id

@@ -59,8 +59,9 @@ def longer(history: History, event: Event, events_max: int, text_bytes_max: int)
 
 
 def _appended(history: History, event: Event) -> History:
-    """Return the history with one more event, without applying any limit."""
+    """Return the history with one more event. No old event is dropped, however long it gets."""
     numbers = _NUMBERS.pack(*event[:5])  # the fields before the consumer and the text
     if history:
         numbers = history[0] + numbers
+    # `shared` interns a text, so that equal texts are one object.
     return (numbers, *history[1:], shared(event.consumer), shared(event.text))

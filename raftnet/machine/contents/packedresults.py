@@ -204,10 +204,12 @@ class PackedResults:
 
     def block_of(self, key: bytes) -> Block | None:
         """Return the block whose range includes the key, or None."""
+        # Find the first (bound, block) with `bound >= key`. `(key,)` sorts before `(key, block)`.
         entry = self.blocks.first_after((key,))
         if not entry:
             return None
-        block = entry[1]  # the entry is (bound, block), with the lowest bound not below the key
+        block = entry[1]
+        # A key that sorts before the lowest possible key of this stem is in no block.
         return block if key >= block.stem + _LOWEST_ID else None
 
     def get(self, key: bytes) -> Item | None:
@@ -220,6 +222,7 @@ class PackedResults:
         """Add a new key to its block, and split the block if it becomes too large."""
         id = key[len(block.stem) :]
         record = _record(item)
+        # `append` accepts only a key that expires after all others of the block.
         if not block.append(id, record):
             # The key may become the first to expire in its block, so renew the block's deadline.
             self._deadlines.discard(block.deadline())
@@ -227,8 +230,9 @@ class PackedResults:
             self._deadlines.add(block.deadline())
         self.size += 1
         self.data_bytes += len(key) + len(item.value)
-        if len(block.sizes) > BLOCK_KEYS_MAX:
-            self._add_blocks(block.stem, block.bound, self._remove_block(block))
+        if len(block.sizes) > BLOCK_KEYS_MAX:  # `sizes` has one entry for each key
+            rows = self._remove_block(block)
+            self._add_blocks(block.stem, block.bound, rows)
 
     def extend(self, stem: bytes, pairs: list[tuple[bytes, Item]]) -> None:
         """Add new keys of one stem, given as (key, item) in order of key.
@@ -288,7 +292,8 @@ class PackedResults:
             self._deadlines.add(block.deadline())
         else:
             self._deadlines.discard(block.deadline())
-        self.size += sign * len(block.sizes)
+        key_count = len(block.sizes)  # `sizes` has one entry for each key
+        self.size += sign * key_count
         self.data_bytes += sign * block.data_bytes
 
     def _begin_removal(self, key: bytes) -> Block:

@@ -51,8 +51,9 @@ def starting_at(level: Level, place: int, count: int) -> Iterator[tuple[int, Bod
     bodies = level.messages
     if not ids or place > ids[-1]:
         return iter(())
-    rotated, start = _advance(ids, 0, place)  # `start` is an index in the rotated deque
-    end = min(start + count, len(ids) - rotated)
+    # Rotate `ids` in place until `place` is near its front, at the index `start`.
+    rotated, start = _advance(ids, rotated=0, place=place)
+    end = min(start + count, len(ids) - rotated)  # stop before the items now at the end
     bodies.rotate(-rotated)  # to match `ids`
     found_ids = list(islice(ids, start, end))
     found_bodies = list(islice(bodies, start, end))
@@ -73,25 +74,31 @@ def take_out(queue: Queue, ids: list[int]) -> list[PlainItem]:
                 taken.append((place, body, priority))
                 queue.size_bytes -= len(body)
             queue.settle_level(level, priority)  # drops the level if it is empty
-    queue.update_ordinary()  # the queue may qualify for the fast paths again
+    # If no message with a priority above 0 is left, the queue may be *ordinary* again, and so use
+    # the fast paths.
+    queue.update_ordinary()
     return taken
 
 
 def put_back(queue: Queue, taken: list[PlainItem]) -> None:
-    """Undo a `take_out`: insert the messages that it returned at their old positions."""
+    """Undo a `take_out`: insert the messages that it returned at their old positions. Within each
+    priority, `taken` is in ascending order of place."""
     by_priority: dict[int, dict[int, Body]] = {}
     for place, body, priority in taken:
         by_priority.setdefault(priority, {})[place] = body
         queue.size_bytes += len(body)
     for priority, bodies_by_place in by_priority.items():
         level: Level = queue.level(priority)
+        places = list(bodies_by_place)
         # A message goes after the lower ids in the deque, and after the messages inserted so far.
         positions = []
-        for inserted, (lower_count, _) in enumerate(_search(level.ids, bodies_by_place)):
+        for inserted, (lower_count, _) in enumerate(_search(level.ids, places)):
             positions.append(lower_count + inserted)
-        _insert(level.ids, positions, list(bodies_by_place))
+        _insert(level.ids, positions, places)
         _insert(level.messages, positions, list(bodies_by_place.values()))
-    queue.update_ordinary()  # the queue may no longer qualify for the fast paths
+    # A queue may use the fast paths only while it is *ordinary*. It no longer is if messages with a
+    # priority above 0 have come back.
+    queue.update_ordinary()
 
 
 def _levels(queue: Queue) -> list[tuple[int, Level]]:
@@ -99,13 +106,16 @@ def _levels(queue: Queue) -> list[tuple[int, Level]]:
     return [(0, queue), *(queue.levels or {}).items()]
 
 
-def _positions_of(stored_ids: deque[int], ids: list[int]) -> list[tuple[int, int]]:
-    """Return (position, id) of those of these ascending ids that are in the deque."""
+def _positions_of(stored_ids: deque[int], wanted_ids: list[int]) -> list[tuple[int, int]]:
+    """Return (position, id) for each of `wanted_ids` that is in `stored_ids`. Both are
+    ascending."""
     if not stored_ids:
         return []
     return [
         (position, message_id)
-        for message_id, (position, is_present) in zip(ids, _search(stored_ids, ids), strict=True)
+        for message_id, (position, is_present) in zip(
+            wanted_ids, _search(stored_ids, wanted_ids), strict=True
+        )
         if is_present
     ]
 

@@ -26,7 +26,8 @@ def is_served(queue: Queue, now_ms: int) -> bool:
 def current_losses(queue: Queue) -> ExpirySeries | None:
     """Return the queue's record of expired messages, or None if it has none or a message was
     acknowledged since."""
-    # `done` counts the completed messages. The record has the count from when it began.
+    # `queue.done` counts the acknowledged messages. `losses.done` is the value that this counter
+    # had when the record was created.
     if queue.losses is not None and queue.losses.done == queue.done:
         return queue.losses
     return None

@@ -30,7 +30,11 @@ def no_times() -> "Times":
 
 
 def time_of(times: "Times", place: int) -> int:
-    """Return when the message at this place was enqueued, or 0 if that is unknown."""
+    """Return when the message at this place was enqueued.
+
+    A stored time of 0 means that the time is unknown. A place before the first pair gets the time
+    of that pair.
+    """
     if place >= times[-2]:  # the last pair applies
         return times[-1]
     return times[2 * _pair_number(times, place) + 1]
@@ -48,7 +52,8 @@ class Finder:
         self._last_index = 0
 
     def time_of(self, times: "Times", place: int) -> int:
-        """Return when the message at this place was enqueued, or 0 if that is unknown."""
+        """Return when the message at this place was enqueued. The array has 0 for a message whose
+        time is unknown, and that 0 is returned."""
         if place >= times[-2]:  # the last pair applies
             return times[-1]
         index = self._last_index

@@ -23,7 +23,9 @@ def walk(by_name: dict[bytes, Queue]) -> Iterator[tuple[bytes, Sequence[int], Se
     """Yield all messages in slices: the queue's name, their ids and their bodies. The queues may
     change between two slices."""
     for name in list(by_name):
-        yield name, (), ()  # a step for each queue, even an empty one
+        # The caller works a limited number of slices at a time. This empty slice lets it pause even
+        # if there are many empty queues.
+        yield name, (), ()
         queue = by_name.get(name)
         if queue is None:
             continue
@@ -37,17 +39,21 @@ def walk(by_name: dict[bytes, Queue]) -> Iterator[tuple[bytes, Sequence[int], Se
                 )
         # The compact and the plain messages. The queue itself is the level of priority 0.
         for level in (queue, *(queue.levels or {}).values()):
+            # `special` has the ready messages that are not plain. Unless they are compact, they
+            # were yielded above.
             if type(level.special) is ExpiringSet:
                 for ids, bodies in level.special.body_runs():
                     yield name, ids, bodies
-            next_place = 0  # the id of a plain message at which the next slice starts
+            next_id = 0  # the id of a plain message at which the next slice starts
+            # Finding the start of a slice takes longer the longer the deque is. So a long deque
+            # gets larger slices, not more of them.
             slice_size = max(_SLICE, len(level.ids) // _PLAIN_SLICES_MAX)
             for _ in range(0, len(level.ids), slice_size):
-                pairs = list(plainbyid.starting_at(level, next_place, slice_size))
+                pairs = list(plainbyid.starting_at(level, next_id, slice_size))
                 if pairs:
-                    last_place = pairs[-1][0]
-                    next_place = last_place + 1
-                    yield name, [place for place, _ in pairs], [body for _, body in pairs]
+                    last_id = pairs[-1][0]
+                    next_id = last_id + 1
+                    yield name, [message_id for message_id, _ in pairs], [body for _, body in pairs]
 
 
 def find(
@@ -59,6 +65,7 @@ def find(
     for name, message_id in wanted:
         if name not in by_name:
             continue
+        # Look the id up in `by_id` and among the compact messages. Plain ones have no index.
         entry = by_name[name].indexed(message_id)
         if entry is None:
             maybe_plain.setdefault(name, set()).add(message_id)
@@ -67,6 +74,8 @@ def find(
     for name, ids in maybe_plain.items():
         for item in plainbyid.find(by_name[name], sorted(ids)):
             message_id = item[0]  # the item is (id, body, priority)
+            # The queue builds a Message from the item, because a plain message is not stored as
+            # one.
             found[name, message_id] = by_name[name].message_of(item)
     return found
 
