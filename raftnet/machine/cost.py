@@ -18,7 +18,8 @@ malformed command counts little, and is refused elsewhere. The column `cost` of 
 says how each operation is counted.
 """
 
-from struct import Struct, error
+from struct import Struct
+from struct import error as StructError
 
 from raftnet.machine.contents.message import Message
 from raftnet.machine.contents.queue import Queue
@@ -31,18 +32,19 @@ OF_A_MS = 25_000  # the work that takes one millisecond
 
 # The work for one of each of these things:
 _COMMAND_WORK = 250  # any command
-_ENQUEUE_RUN_WORK = 60  # instead of _COMMAND_WORK: consecutive plain ENQUEUEs to one queue
+_ENQUEUE_BASE_WORK = 60  # instead of _COMMAND_WORK: consecutive plain ENQUEUEs to one queue
 _ORDINARY_DEQUEUE_WORK = 80  # instead of _COMMAND_WORK: a DEQUEUE from an ordinary queue
 _PLAIN_WORK = 5  # a plain message that is added to an ordinary queue
 _NON_PLAIN_WORK = 75  # a message that is not plain, or whose queue is not ordinary
 _DEDUPLICATED_WORK = 125  # a message that may have a deduplication id
-SERVED = 250  # a waiting consumer that is served
+_SERVED_WAITER_WORK = 250  # a waiting consumer that is served
+SERVED = _SERVED_WAITER_WORK  # the name under which machine.py uses it
 _MOVED_WORK = 150  # a message that is moved elsewhere
 _TAGS_WORK = 250  # in addition: a message with tags that enters or leaves a queue
 _COPY_WORK = 60  # a subscriber that gets the messages of a command
 _ROW_WORK = 35  # a row of a listing
 _CONDITION_WORK = 50  # a condition of a TRANSACT
-_SKIPPED_WORK = 10  # a message that REDRIVE_WITH examines
+_CHECKED_WORK = 10  # a message that REDRIVE_WITH examines, or a check in a listing
 _EXAMINED_WORK = 40  # a message, an event or a KiB that a page of a listing examines
 
 # This many bytes of a reply are one unit of work, which also bounds the memory of an entry's
@@ -50,10 +52,10 @@ _EXAMINED_WORK = 40  # a message, an event or a KiB that a page of a listing exa
 REPLY_BYTES = 20
 _PLAIN_SKIPS_PER_WORK = 10  # skipping this many plain messages is one unit of work
 _EXAMINED_PER_MOVED = 10  # REDRIVE examines this many dead letters for each that it may move
-_FULL_BATCH_WORK = 1 << 20  # this much work fills any batch, so counting can stop there
+_WORK_OF_FULL_BATCH = 1 << 20  # this much work fills any batch, so counting can stop there
 _REPEATED_BYTES_MIN = 200  # a shorter request is counted quickly, without a search for repeats
 
-_LENGTH_BYTES = 4  # the length before each command
+_U32_BYTES = 4  # a 32-bit field: a count, or the length before a command or a message
 _RECEIPT_BYTES = 16
 _ID_BYTES = 8
 _ENQUEUE_WITH_OPTION_BYTES = 17  # between an ENQUEUE_WITH's name and count
@@ -62,13 +64,15 @@ _ENQUEUE, _ENQUEUE_WITH = int(Operation.ENQUEUE), int(Operation.ENQUEUE_WITH)
 _DEQUEUE, _TRANSACT = int(Operation.DEQUEUE), int(Operation.TRANSACT)
 _SEND, _ACK = int(Operation.SEND), int(Operation.ACK)
 # The size of a request with one ACK of one receipt. The 5 bytes are the operation and the count.
-_ONE_ACK_BYTES = REQUEST_HEAD_BYTES + _LENGTH_BYTES + 5 + _RECEIPT_BYTES
+_ONE_ACK_BYTES = REQUEST_HEAD_BYTES + _U32_BYTES + 5 + _RECEIPT_BYTES
 _ONE_ACK_WORK = _COMMAND_WORK + Operation.ACK.row.cost.weight
 # The operations that never take more work than their size suggests.
 SIMPLE = select(lambda row: row.cost.per is Per.BYTE)
 # The operations whose work follows from their length, and those that ask for a number of messages.
-_WORK_BY_LENGTH = SIMPLE | select(lambda row: row.cost.per is Per.RECEIPT)
-_WORK_BY_COUNT = select(lambda row: row.cost.per in (Per.READY, Per.RECEIVED, Per.HELD))
+_OPERATIONS_COSTED_BY_LENGTH = SIMPLE | select(lambda row: row.cost.per is Per.RECEIPT)
+_OPERATIONS_WITH_MESSAGE_COUNT = select(
+    lambda row: row.cost.per in (Per.READY, Per.RECEIVED, Per.HELD)
+)
 _READY = Per.READY  # looking a member up in an enum class is slow
 _u32 = Struct(">I").unpack_from
 
@@ -83,16 +87,18 @@ def guess(body: bytes, executor: Executor) -> int:
     """
     size = len(body)
     start = REQUEST_HEAD_BYTES
-    if size <= start + _LENGTH_BYTES:
+    if size <= start + _U32_BYTES:  # too short to contain a command
         return size
-    if size == _ONE_ACK_BYTES and body[start + _LENGTH_BYTES] == _ACK:
-        return size + _ONE_ACK_WORK  # consumers send one for each job
-    # The fourth field of the head is the number of commands that the client claims to send.
-    command_count = min(REQUEST.unpack_from(body)[3], size // _LENGTH_BYTES)
-    first_command_end = min(size, start + _LENGTH_BYTES + _u32(body, start)[0])
-    counter = _Counter(executor, _FULL_BATCH_WORK)
+    # A fast path for a request with a single ACK, which consumers send for each job.
+    if size == _ONE_ACK_BYTES and body[start + _U32_BYTES] == _ACK:
+        return size + _ONE_ACK_WORK
+    # The head's fourth field is the number of commands. It may be wrong, so cap it: each command
+    # takes at least the 4 bytes of its length.
+    command_count = min(REQUEST.unpack_from(body)[3], size // _U32_BYTES)
+    first_command_end = min(size, start + _U32_BYTES + _u32(body, start)[0])
+    counter = _Counter(executor, work_limit=_WORK_OF_FULL_BATCH)
     counter.add(body, start, first_command_end)
-    if counter.is_plain:  # plain enqueues cost one unit for each byte
+    if counter.only_plain_enqueues:  # these cost one unit for each byte
         return size
     return size + command_count * counter.work
 
@@ -112,23 +118,25 @@ def of_request(body: bytes, executor: Executor, enough: int) -> int:
 def _repeat_count(body: bytes) -> int:
     """Return the number of commands in a REQUEST if all cost the same as the first, or else 1.
 
-    Counting such commands one by one would take as long as executing a DEQUEUE for each.
+    This spares the caller from counting them one by one, which can take as long as executing them.
     """
     start = REQUEST_HEAD_BYTES
     size = len(body) - REQUEST_HEAD_BYTES
-    command_bytes = _LENGTH_BYTES + _u32(body, start)[0]
-    if size % command_bytes or command_bytes == _LENGTH_BYTES:
+    command_bytes = _U32_BYTES + _u32(body, start)[0]
+    if size % command_bytes or command_bytes == _U32_BYTES:
         return 1  # the commands differ in length, or the first one is empty
     count = size // command_bytes
-    operation = body[start + _LENGTH_BYTES]
-    if operation in _WORK_BY_COUNT:  # such as DEQUEUE: the commands must be identical
+    operation = body[start + _U32_BYTES]
+    if operation in _OPERATIONS_WITH_MESSAGE_COUNT:
+        # The work of a command such as DEQUEUE depends on its queue and on how many messages it
+        # asks for, so the commands must be identical.
         all_alike = body.endswith(body[start : start + command_bytes] * count)
     else:
         # For commands such as ACK, only the length and the operation must be equal. Compare each of
         # those five bytes across all commands.
-        all_alike = operation in _WORK_BY_LENGTH and all(
+        all_alike = operation in _OPERATIONS_COSTED_BY_LENGTH and all(
             body[offset::command_bytes].count(body[offset]) == count
-            for offset in range(start, start + _LENGTH_BYTES + 1)
+            for offset in range(start, start + _U32_BYTES + 1)
         )
     if all_alike:
         return count
@@ -137,7 +145,7 @@ def _repeat_count(body: bytes) -> int:
 
 def of_read(command: bytes, executor: Executor) -> int:
     """Return the work of the single command of a READ."""
-    counter = _Counter(executor, _FULL_BATCH_WORK)
+    counter = _Counter(executor, work_limit=_WORK_OF_FULL_BATCH)
     counter.add(command, 0, len(command))
     return counter.work
 
@@ -149,7 +157,7 @@ def of_runs(runs: Runs, executor: Executor) -> int | None:
     Returns None if one of the queues is not ordinary; the caller must then use `of_request`.
     """
     by_name = executor.queues.by_name
-    work = _ENQUEUE_RUN_WORK * len(runs)
+    work = _ENQUEUE_BASE_WORK * len(runs)
     for name, messages in runs:
         queue = by_name.get(name)
         if queue is not None and not queue.ordinary:
@@ -161,69 +169,72 @@ def of_runs(runs: Runs, executor: Executor) -> int | None:
 class _Counter:
     """Adds up the work of the commands of one request, in order, in `work`.
 
-    The `add_` methods each count one command, `data[start:end]`, with the weights in `cost`. A
-    command's first byte is its operation. In a command on a queue, the second byte is the length of
-    the queue's name, which follows. A limit at the end of a command takes the last 4 bytes.
+    The `add_` methods each count one command, `data[start:end]`. They are called through a table,
+    so all get the operation's `cost`, although only some use it. A command's first byte is its
+    operation. In a command on a queue, the second byte is the length of the queue's name, which
+    follows. A limit at the end of a command takes the last 4 bytes.
 
     Nothing is executed, so the counter tracks what the earlier commands of the request would add:
     `_enqueued_count` messages, and `_new_subscriptions`.
     """
 
     __slots__ = (
-        "_enough",
         "_enqueued_count",
         "_executor",
         "_new_subscriptions",
-        "is_plain",
+        "_work_limit",
+        "only_plain_enqueues",
         "work",
     )
 
-    def __init__(self, executor: Executor, enough: int):
+    def __init__(self, executor: Executor, work_limit: int):
         self.work = 0
-        self.is_plain = True  # all commands so far were ENQUEUEs into ordinary queues
+        self.only_plain_enqueues = True  # all commands so far were ENQUEUEs into ordinary queues
         self._executor = executor
-        self._enough = enough
+        self._work_limit = work_limit
         self._enqueued_count = 0  # messages that these commands enqueue, which later ones may take
         self._new_subscriptions = 0  # subscriptions that these commands may add
 
-    def add(self, data: bytes, offset: int, end: int, is_list: bool = False) -> None:
+    def add(self, data: bytes, offset: int, end: int, in_transaction: bool = False) -> None:
         """Add the work of the commands from `offset` to `end`, each preceded by its length.
 
-        `is_list` is True for the commands inside a transaction, which cannot contain another one.
+        With `in_transaction`, a further transaction is not examined, because they cannot be nested.
         """
-        while offset + _LENGTH_BYTES < end and self.work <= self._enough:
-            start = offset + _LENGTH_BYTES
+        while offset + _U32_BYTES < end and self.work <= self._work_limit:
+            start = offset + _U32_BYTES
             offset = start + _u32(data, offset)[0]
             if offset > end:
                 return
             operation = data[start]
-            # The base work is lower for an ENQUEUE than for any other command.
-            self.work += _ENQUEUE_RUN_WORK
-            if operation != _ENQUEUE:
-                self.is_plain = False
-                self.work += _COMMAND_WORK - _ENQUEUE_RUN_WORK
-            if not is_list and operation in LISTS:  # a transaction
+            if operation == _ENQUEUE:
+                self.work += _ENQUEUE_BASE_WORK
+            else:
+                self.only_plain_enqueues = False
+                self.work += _COMMAND_WORK
+            if not in_transaction and operation in LISTS:  # a transaction
                 self._add_transaction(data, start, offset)
             elif operation in _COUNTING:
                 add_work, cost = _COUNTING[operation]  # one of the `add_` methods below
                 try:
                     add_work(self, cost, data, start, offset)
-                except (IndexError, error):
+                except (IndexError, StructError):
                     continue  # the command is truncated
 
     def _add_transaction(self, data: bytes, start: int, end: int) -> None:
-        """Add the work of a transaction: its conditions, if it is a TRANSACT, and its commands."""
+        """Add the work of a transaction. An EXECUTE has only a list of commands, and a TRANSACT has
+        a list of conditions before that. Each list starts with its count."""
         offset = start + 1  # after the operation
         if data[start] == _TRANSACT:
             conditions_left = 0
-            if offset + _LENGTH_BYTES <= end:
+            if offset + _U32_BYTES <= end:
                 conditions_left = _u32(data, offset)[0]
-            offset += _LENGTH_BYTES
-            while conditions_left and offset + _LENGTH_BYTES <= end and self.work <= self._enough:
-                offset += _LENGTH_BYTES + _u32(data, offset)[0]
+            offset += _U32_BYTES
+            while conditions_left and offset + _U32_BYTES <= end and self.work <= self._work_limit:
+                offset += _U32_BYTES + _u32(data, offset)[0]
                 self.work += _CONDITION_WORK
                 conditions_left -= 1
-        self.add(data, offset + _LENGTH_BYTES, end, is_list=True)  # skip the number of commands
+        # Skip the count of the commands.
+        self.add(data, offset + _U32_BYTES, end, in_transaction=True)
 
     # --- one method for each unit of cost (`Per`)
 
@@ -240,8 +251,8 @@ class _Counter:
     def add_counted(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the work of a command that asks for a number of messages, such as DEQUEUE.
 
-        The work for each message counts as often as the command asks, but at most for all available
-        messages. `cost.per` says whether those are the ready ones, or all that the queue holds.
+        The command handles that number of messages, or all available ones if those are fewer.
+        `cost.per` says which are available: the ready ones, or all that the queue holds.
         """
         name_end = start + 2 + data[start + 1]  # the requested number follows the name
         queue = self._executor.queues.by_name.get(data[start + 2 : name_end])
@@ -258,26 +269,31 @@ class _Counter:
             per_message += _TAGS_WORK
             available = queue.held()  # each delivery may make the next of a group ready
         if available and queue is not None and cost.per is _READY:
-            # The reply contains the bodies, so add the work for a body of average size.
+            # The reply contains the bodies. Add one unit of work for every REPLY_BYTES bytes of an
+            # average body.
             body_bytes = queue.size_bytes
             if queue.has_tags:
                 body_bytes += queue.away_bytes  # of the messages that are not ready
             per_message += body_bytes // (available * REPLY_BYTES)
 
         self.work += per_message * min(_u32(data, name_end)[0], self._enqueued_count + available)
-        if is_ordinary and data[start] == _DEQUEUE:  # replace the base work that `add` counted
-            self.work -= _COMMAND_WORK - _ORDINARY_DEQUEUE_WORK
+        if is_ordinary and data[start] == _DEQUEUE:
+            # This takes a fast path, so replace the _COMMAND_WORK that `add` counted.
+            self.work += _ORDINARY_DEQUEUE_WORK - _COMMAND_WORK
 
     def add_received(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the work of a RECEIVE. It is a lease that may also make dead letters of messages that
         have reached their delivery limit."""
+        # First count it as an ordinary lease, which can take only the ready messages.
         self.add_counted(cost._replace(per=_READY), data, start, end)
         queue = self._executor.queues.by_name.get(data[start + 2 : start + 2 + data[start + 1]])
         # Only messages that failed before, and so have events in their history, can be at the
         # limit. They come first in the queue, so it is enough to check the first message.
         first = queue and queue.first()  # (place, message)
         if queue and first and isinstance(first[1], Message) and first[1].events:
-            # Each dead letter counts as BURIAL_WORK examined messages, up to a limit per command.
+            # Assume that every message becomes a dead letter. Making one takes as long as examining
+            # BURIAL_WORK messages, and a command stops after `page_work_max` examined messages.
+            # Despite their names, both are numbers of messages.
             examined = min(BURIAL_WORK * queue.held(), self._executor.config.page_work_max)
             self.work += _EXAMINED_WORK * examined
 
@@ -294,11 +310,12 @@ class _Counter:
         destination_end = name_end + 1 + data[name_end]
         limit = _u32(data, destination_end)[0]
         ready = self._ready_count(data, start)
-        # Plain messages are skipped quickly. Of the others, a request examines a limited number.
+        # Plain messages are skipped quickly, and the others are checked one by one. All the purges
+        # and redrives of a request share one budget of `purge_count_max` messages.
         self.work += (
             _MOVED_WORK * min(limit, ready)
             + ready // _PLAIN_SKIPS_PER_WORK
-            + _SKIPPED_WORK * min(self._executor.config.purge_count_max, ready)
+            + _CHECKED_WORK * min(self._executor.config.purge_count_max, ready)
         )
 
     def _ready_count(self, data: bytes, start: int) -> int:
@@ -312,9 +329,10 @@ class _Counter:
         """Add the work of a command with a list of message ids, and of finding those messages."""
         name_end = start + 2 + data[start + 1]
         id_count = max(0, end - name_end) // _ID_BYTES
+        # Plain messages have no index, so a search by id may have to pass all ready messages.
         search_work = self._ready_count(data, start) // _PLAIN_SKIPS_PER_WORK
         # At worst, each message has tags, is moved, and is then served to a waiting consumer.
-        self.work += (_MOVED_WORK + _TAGS_WORK + SERVED) * id_count + search_work
+        self.work += (_MOVED_WORK + _TAGS_WORK + _SERVED_WAITER_WORK) * id_count + search_work
 
     def add_page(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the work of one page of LIST_MESSAGES.
@@ -330,23 +348,24 @@ class _Counter:
         held = examined = self._enqueued_count
         if any(data[id_start : id_start + _ID_BYTES]):  # the command asks for one message by id
             held = 1
-            examined = executor.config.history_max
+            examined = executor.config.history_max  # the most events that its history can have
         elif queue is not None:
             held += queue.held()
+            # `size_bytes` counts the bodies of the ready messages, and `away_bytes` all others.
             body_kib = (queue.size_bytes + queue.away_bytes) // 1_024
             # Only the messages in `by_id` can have a history.
             events_max = executor.config.history_max * len(queue.by_id or ())
             examined = held + body_kib + events_max
         limit = _u32(data, end - 4)[0]
-        self.work += (
-            _EXAMINED_WORK * min(examined, executor.config.page_work_max)
-            + _MOVED_WORK * min(limit, held)
-            + self._ready_count(data, start) // _PLAIN_SKIPS_PER_WORK
-        )
+        examine_work = _EXAMINED_WORK * min(examined, executor.config.page_work_max)
+        encode_work = _MOVED_WORK * min(limit, held)  # encoding a message counts like moving it
+        # Plain messages have no index, so finding the page's start may pass all ready messages.
+        search_work = self._ready_count(data, start) // _PLAIN_SKIPS_PER_WORK
+        self.work += examine_work + encode_work + search_work
 
     def add_state(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the maximum, for a command whose work may depend on the size of the whole state."""
-        self.work += _FULL_BATCH_WORK
+        self.work += _WORK_OF_FULL_BATCH
 
     def add_waiters(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the work of listing a queue's waiting consumers."""
@@ -366,12 +385,14 @@ class _Counter:
         limit = _u32(data, end - 4)[0]
         self.work += _ROW_WORK * min(limit, rows_max)
 
-    def add_filtered(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+    def add_subscription_listing(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the work of listing subscriptions. With a prefix, the listing may have to examine and
         skip every subscription."""
         self.add_listed(cost, data, start, end)
         if data[start + 1]:  # the length of the prefix
-            self.work += 2 * _SKIPPED_WORK * self._executor.topics.by_topic.size
+            subscription_count = self._executor.topics.by_topic.size
+            # Examining one subscription counts as two checks.
+            self.work += 2 * _CHECKED_WORK * subscription_count
 
     def add_subscribed(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Record a possible new subscription, which makes later enqueues of the request cost
@@ -380,19 +401,25 @@ class _Counter:
             self._new_subscriptions + 1, self._executor.config.subscribers_max
         )
 
-    def add_freed(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+    def add_configure(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the work of a CONFIGURE. If it lifts a delivery limit or a pause, all ready messages
         may be delivered to the waiting consumers at once."""
         queue = self._executor.queues.by_name.get(data[start + 2 : start + 2 + data[start + 1]])
         if queue is not None and queue.waiters:
             ready = queue.ready()
-            # Each message is counted at the cost of the most expensive kind.
+            # The kind of the messages is unknown, so count each as the most expensive kind: one
+            # with a deduplication id and tags.
             self.work += (
-                SERVED * min(ready, len(queue.waiters)) + (_DEDUPLICATED_WORK + _TAGS_WORK) * ready
+                _SERVED_WAITER_WORK * min(ready, len(queue.waiters))
+                + (_DEDUPLICATED_WORK + _TAGS_WORK) * ready
             )
 
     def add_enqueued(self, cost: Cost, data: bytes, start: int, end: int) -> None:
-        """Add the work of an ENQUEUE, an ENQUEUE_WITH or a SEND."""
+        """Add the work of an ENQUEUE, an ENQUEUE_WITH or a SEND.
+
+        An ENQUEUE has only bodies. The messages of an ENQUEUE_WITH may also have deduplication ids,
+        and those of a SEND both such ids and tags. The estimate assumes that they do.
+        """
         operation = data[start]
         offset = start + 2 + data[start + 1]
         queue = self._executor.queues.by_name.get(data[start + 2 : offset])
@@ -400,9 +427,10 @@ class _Counter:
         if operation == _ENQUEUE_WITH:
             offset += _ENQUEUE_WITH_OPTION_BYTES
         elif operation == _SEND:
-            offset += _SEND_OPTION_BYTES + data[offset]  # that byte is the group's length
+            group_length = data[offset]  # this length byte is part of _SEND_OPTION_BYTES
+            offset += _SEND_OPTION_BYTES + group_length
         # The count may be wrong, but each message takes at least the bytes of its length.
-        count = min(_u32(data, offset)[0], (end - offset) // _LENGTH_BYTES)
+        count = min(_u32(data, offset)[0], (end - offset) // _U32_BYTES)
         self._enqueued_count += count
         # Any subscription that this request has added may get a copy of each message.
         if self._new_subscriptions:
@@ -413,56 +441,61 @@ class _Counter:
             self.work += _PLAIN_WORK * count
             return
 
-        self.is_plain = False
+        self.only_plain_enqueues = False
         if operation == _ENQUEUE_WITH:
             per_message = _DEDUPLICATED_WORK
         elif operation == _ENQUEUE:
             per_message = _NON_PLAIN_WORK
         else:
             per_message = _DEDUPLICATED_WORK + _TAGS_WORK
-        self.work += _COMMAND_WORK - _ENQUEUE_RUN_WORK + per_message * count
+        # This misses the fast path, so add the difference between the two amounts of base work. For
+        # an ENQUEUE, `add` has counted only the lower one.
+        self.work += _COMMAND_WORK - _ENQUEUE_BASE_WORK + per_message * count
         if queue is None:
             return
         if queue.subscribers:  # a topic
             self._add_copies(queue, count, per_message, end - start)
         else:
-            self._add_effects(queue, count, end - start)
+            self._add_serving_and_eviction(queue, count, end - start)
 
     def add_ticked(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the work of a schedule's TICK, which enqueues one message. If its queue is a topic,
         each subscriber gets a copy."""
         queue = self._executor.queues.by_name.get(data[start + 2 : start + 2 + data[start + 1]])
+        # A TICK runs a SEND, and the schedule may give the message a group, which is a tag.
         self.work += _COMMAND_WORK + _TAGS_WORK
         if queue is not None:
+            # The TICK does not contain the message, so its size is left out of the estimate.
             self._add_copies(queue, count=1, per_message=_TAGS_WORK, size=0)
 
     def _add_copies(self, topic: Queue, count: int, per_message: int, size: int) -> None:
         """Add the work of copying `count` messages to each subscriber of a topic. `per_message` is
-        the work for one message that is not plain, and `size` is the size of the command in
-        bytes."""
+        the work for one copy, and `size` is the size of the command in bytes."""
         by_name = self._executor.queues.by_name
+        # Only a plain ENQUEUE passes this value. Its copies are cheaper in an ordinary queue.
+        is_plain_enqueue = per_message == _NON_PLAIN_WORK
         for name in topic.subscribers:
             queue = by_name.get(name)
             if queue is not None and not queue.ordinary:
                 self.work += _COPY_WORK + per_message * count
-                self._add_effects(queue, count, size)
-            elif per_message == _NON_PLAIN_WORK:
-                # Only an ENQUEUE passes this value, and in an ordinary queue its copies are plain.
+                self._add_serving_and_eviction(queue, count, size)
+            elif is_plain_enqueue:
                 self.work += _COPY_WORK + _PLAIN_WORK * count
             else:
                 self.work += _COPY_WORK + per_message * count
 
-    def _add_effects(self, queue: Queue, count: int, size: int) -> None:
+    def _add_serving_and_eviction(self, queue: Queue, count: int, size: int) -> None:
         """Add the work of the side effects of enqueuing `count` messages in a command of `size`
         bytes: serving waiting consumers, and evicting old messages from a full queue."""
         if queue.waiters:
-            self.work += SERVED * min(count, len(queue.waiters))
+            self.work += _SERVED_WAITER_WORK * min(count, len(queue.waiters))
         settings = queue.settings
         if settings is not None and settings.overflow:
-            # An enqueue may evict one message for each new one, and more in proportion to its size.
+            # An evicted message is moved to the dead-letter queue. An enqueue may evict one for
+            # each new message, and one more for every `overflow_extra_bytes` bytes of the command.
+            evicted = count + size // self._executor.config.overflow_extra_bytes
             # Only messages that are ready or wait for their turn in a group can be evicted.
-            moved = count + size // self._executor.config.overflow_extra_bytes
-            self.work += _MOVED_WORK * min(moved, queue.ready() + queue.behind())
+            self.work += _MOVED_WORK * min(evicted, queue.ready() + queue.behind())
 
 
 # The method that counts each unit, or None if there is no work beyond that of any command. A unit
@@ -478,9 +511,9 @@ _BY_UNIT = {
     Per.MOVED: _Counter.add_moved,
     Per.SCANNED: _Counter.add_scanned,
     Per.LISTED: _Counter.add_listed,
-    Per.FILTERED: _Counter.add_filtered,
+    Per.FILTERED: _Counter.add_subscription_listing,
     Per.SUBSCRIBED: _Counter.add_subscribed,
-    Per.FREED: _Counter.add_freed,
+    Per.FREED: _Counter.add_configure,
     Per.TICKED: _Counter.add_ticked,
     Per.ID: _Counter.add_ids,
     Per.PAGE: _Counter.add_page,

@@ -58,13 +58,16 @@ class Losses:
     """
 
     def __init__(self, mark: bytes) -> None:
-        # The losses that were left out of undelivered parcels (sharding/parcels.py), by the index
-        # of the entry that packed the parcel.
+        # The messages and replies that were left out when a parcel was packed, by the log index of
+        # its PACK. An item is deleted when its parcel has been delivered.
         self.packed: dict[int, Lost] = {}
         self._mark = mark
-        self._applying: tuple[MachineState, Entry] | None = None
-        # The commands that may have read a placeholder, by session and first sequence.
-        self._readers: dict[tuple[bytes, int], list[bytes]] = {}
+        # The log entry that is being applied, with its machine. This becomes None once the commands
+        # of the entry are recorded in `_suspect_commands`.
+        self._unrecorded_entry: tuple[MachineState, Entry] | None = None
+        # The commands that may have read a placeholder, by request. A request is identified by its
+        # session and the sequence number of its first command.
+        self._suspect_commands: dict[tuple[bytes, int], list[bytes]] = {}
 
     def lose(self, page: Page) -> None:
         """Make a page of the snapshot read as placeholders."""
@@ -75,7 +78,7 @@ class Losses:
     def before_apply(self, machine: MachineState, entry: Entry) -> None:
         """Record the entry that is applied next. Call this for each entry if `remove` will
         follow."""
-        self._applying = machine, entry
+        self._unrecorded_entry = machine, entry
 
     def _read_page(self, page: Page) -> bytes:
         """Return the bytes of a whole lost page: the placeholders of all its bodies."""
@@ -83,28 +86,36 @@ class Losses:
         return b"".join(self._read_body(page, number) for number in range(body_count))
 
     def _read_body(self, page: Page, number: int) -> bytes:
-        """Return the placeholder for one body of a lost page. The first such read during an entry
-        records the commands that may receive it."""
-        if self._applying is not None:
-            self._note_readers(*self._applying)
-            self._applying = None
+        """Return the placeholder for one body of a lost page.
+
+        The placeholder may end up in a reply. So the first such read during a log entry records the
+        commands that the entry may answer.
+        """
+        if self._unrecorded_entry is not None:
+            self._record_suspect_commands(*self._unrecorded_entry)
+            self._unrecorded_entry = None
         size = page.ends[number + 1] - page.ends[number]
         return self._mark[:size].ljust(size)
 
-    def _note_readers(self, machine: MachineState, entry: Entry) -> None:
+    def _record_suspect_commands(self, machine: MachineState, entry: Entry) -> None:
         """Record the commands whose replies may get a placeholder while `entry` is applied: the
-        waiting dequeues, and the entry's own commands. They are stored in `_readers`, by (session,
-        first sequence number) of their request."""
+        waiting dequeues, and the entry's own commands. They are stored by (session, first sequence
+        number) of their request."""
         for key, wait in machine.executor.waits.pending.items():
-            if not wait.lease_ms:  # a dequeue; the stored reply to a lease has no bodies
+            # A waiting lease needs no record, because its stored reply will have no bodies.
+            is_dequeue = not wait.lease_ms
+            if is_dequeue:
+                # Rebuild the wait's command. Splitting strips the length that precedes it.
                 dequeue = commands.encode_dequeue(wait.queue, wait.count)
-                self._readers[key] = commands.split_commands(dequeue, 0)
+                self._suspect_commands[key] = commands.split_commands(dequeue, offset=0)
         for request in commands.decode_batch(entry.payload):
             with suppress(MalformedError):
                 request_commands = commands.split_commands(request, requests.REQUEST_HEAD_BYTES)
                 if request_commands:
                     session_id, first_sequence = requests.REQUEST.unpack_from(request)[:2]
-                    self._readers.setdefault((session_id, first_sequence), request_commands)
+                    self._suspect_commands.setdefault(
+                        (session_id, first_sequence), request_commands
+                    )
 
     def pack(self, scratch: MachineState, slots: int) -> None:
         """Remove the lost data from the contents of a parcel, before the parcel is encoded.
@@ -119,14 +130,15 @@ class Losses:
 
     def remove(self, machine: MachineState) -> Lost:
         """Remove and return all messages and replies that are still lost when the replay ends."""
-        self._applying = None
-        slots = None
-        if machine.shards.number:  # the cluster is a shard
+        # The replay is over, so the reads below belong to no log entry.
+        self._unrecorded_entry = None
+        slots = None  # an unsharded cluster holds every queue
+        if machine.shards.number:  # a shard holds only the queues of its own slots
             slots = machine.shards.owned
         lost = self._remove(machine, slots)
-        for packed in self.packed.values():  # the losses in parcels that were not delivered
-            lost.messages += packed.messages
-            lost.replies += packed.replies
+        for lost_in_parcel in self.packed.values():  # of parcels that were not delivered
+            lost.messages += lost_in_parcel.messages
+            lost.replies += lost_in_parcel.replies
         return lost
 
     def _remove(self, machine: MachineState, slots: int | None) -> Lost:
@@ -150,12 +162,13 @@ class Losses:
         executor.now_ms = machine.time_ms
         executor.state_version = machine.state_version
         _cancel_waits(machine)
-        # Remove the lost messages, and fail their jobs. `cancel` skips leased ones, so those first.
+        # Remove the lost messages, and fail their jobs. `cancel` skips leased messages, so remove
+        # those first by acknowledging them as failed.
         for name, lost_ids in by_queue.items():
             queue = executor.queues.by_name[name]
-            for entry in map(queue.indexed, lost_ids):
-                if isinstance(entry, Lease):
-                    executor.deliveries.acknowledge(entry, jobs.FAILED, REASON.encode())
+            for stored in map(queue.indexed, lost_ids):  # look each message up by its id
+                if isinstance(stored, Lease):
+                    executor.deliveries.acknowledge(stored, jobs.FAILED, REASON.encode())
             MessageOperations(executor).cancel(name, queue, lost_ids, REASON.encode())
 
         # Enqueue the messages of the removed replies again, if they are intact and belong here.
@@ -165,15 +178,15 @@ class Losses:
                 lost.messages.append((name, message_id))
                 continue
             if slots is None:
-                place = message_id
+                id_and_place = message_id
             else:  # in a sharded store, the old id may be in use again
-                place = executor.deliveries.place()  # a new id
+                id_and_place = executor.deliveries.place()  # allocates a new number
             executor.deliveries.put(
                 name,
                 executor.queues.make(name),
                 Message(
-                    place,  # its position in the queue's order
-                    place,  # its id
+                    id_and_place,  # the place, which orders the message in the queue
+                    id_and_place,  # the id
                     data,
                     priority=0,
                     deliveries=0,
@@ -183,7 +196,7 @@ class Losses:
                     sent_ms=machine.time_ms,
                 ),
             )
-        executor.settle_touched()
+        executor.settle_touched()  # among other things, drops the queues that became empty
         return lost
 
     def _remove_replies(
@@ -197,22 +210,25 @@ class Losses:
             stored_replies = zip(session.firsts, session.replies, strict=True)
             for index, (first_sequence, stored) in enumerate(stored_replies):
                 # The request's commands, if they may have read a placeholder.
-                readers = self._readers.get((session_id, first_sequence), [])
-                if stored is None or not (readers or self._mark in stored):
+                suspects = self._suspect_commands.get((session_id, first_sequence), [])
+                if stored is None or not (suspects or self._mark in stored):
                     continue
                 encoded = stored
-                if keptleases.is_kept(stored):  # it only refers to its leased messages
+                if keptleases.is_kept(stored):
+                    # This short form omits the leased messages. Expand it to the full reply.
                     encoded = keptleases.sent_again(
                         stored, machine.executor.leases, machine.time_ms
                     )
                 reply = requests.decode_reply(encoded)
-                successes = list(_successes(readers, reply.results or []))
+                successes = list(_successes(suspects, reply.results or []))
                 # A listing can be wrong without containing the mark, because it truncates bodies or
                 # filters by their text.
                 has_listing = any(command[0] == Operation.LIST_MESSAGES for command, _ in successes)
                 if self._mark not in stored and not has_listing:
                     continue
 
+                # This code tells a client that its request was executed, but that the reply is no
+                # longer stored. REASON names the disk damage.
                 refusal = requests.encode_reply_refused(
                     first_sequence,
                     reply.count,
@@ -220,7 +236,7 @@ class Losses:
                     f"the reply was {REASON}",
                 )
                 session.replies[index] = refusal
-                sessions.kept_bytes += len(refusal) - len(stored)
+                sessions.kept_bytes += len(refusal) - len(stored)  # of all stored replies
                 lost.replies += 1
                 for command, payload in successes:
                     if command[0] == Operation.DEQUEUE:
@@ -231,8 +247,9 @@ class Losses:
 
 def _successes(executed: list[bytes], results: list[Result]) -> Iterator[tuple[bytes, bytes]]:
     """Yield each command that succeeded, also within a transaction, with its result."""
+    # The lengths may differ: the commands may be unknown, and a refused request has no results.
     for command, (status, payload) in zip(executed, results, strict=False):
-        if status == OK and command[0] in LISTS:
+        if status == OK and command[0] in LISTS:  # a transaction, which is a list of commands
             _, inner_commands = decode_list(command)
             yield from _successes(inner_commands, commands.decode_execute_result(payload))
         elif status == OK:

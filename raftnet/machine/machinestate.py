@@ -12,7 +12,7 @@ from raftnet.wire.operations import BOUNDED_SINCE
 # Since this state version, sessions store less: their replies omit leased messages
 # (clients/keptleases.py), and a closed session is one short row (clients/closedsessions.py).
 SPARING_SINCE = 3
-_ROOM_DIVISOR = 4  # one reply may take a quarter of the space that is left for stored replies
+_SHARES = 4  # one reply may take one of this many shares of the space left for stored replies
 _ROOM_BYTES_MIN = 1_024  # one reply may always take this much
 
 
@@ -30,24 +30,29 @@ class MachineState:
         self.sessions = Sessions(machine_config)
         self.executor = Executor(machine_config, wire_config, pager)
         self.shards = self.executor.shards
-        # While the stored replies take at most this many bytes and the throttle is off,
-        # `withheld_bytes` returns 0 and need not be called.
+        # A threshold for the total size of the replies that sessions keep for retries. Up to this
+        # size, the largest possible result still fits into its share of the space that is left. So
+        # callers can skip `withheld_bytes`, which lowers the limit on results, unless memory is
+        # short.
         self.kept_bytes_plenty = (
-            machine_config.kept_reply_bytes_max - _ROOM_DIVISOR * wire_config.result_bytes_max
+            machine_config.kept_reply_bytes_max - _SHARES * wire_config.result_bytes_max
         )
 
     def withheld_bytes(self) -> int:
         """Return by how many bytes the limit on a request's results is currently lowered.
 
-        Sessions store their replies for retries, and the space for that is limited. One reply may
+        Sessions keep their replies for retries, and the space for that is limited. One reply may
         take only a fraction of the space that is left. So when it runs out, large results are
         refused before small ones.
         """
         if self.state_version < BOUNDED_SINCE:  # older state versions have no such rule
             return 0
         throttle = self.executor.throttle
-        stored_bytes_max = self.executor.config.kept_reply_bytes_max
-        if throttle.is_on:  # memory is short, and the leader may have set a lower limit
-            stored_bytes_max = min(stored_bytes_max, throttle.left.reply_bytes)
-        room = max((stored_bytes_max - self.sessions.kept_bytes) // _ROOM_DIVISOR, _ROOM_BYTES_MIN)
-        return max(0, self.wire_config.result_bytes_max - room)
+        kept_bytes_max = self.executor.config.kept_reply_bytes_max
+        if throttle.is_on:  # memory is short
+            # The leader's limit is on the total size too: keeping a reply does not reduce it.
+            kept_bytes_max = min(kept_bytes_max, throttle.left.reply_bytes)
+        one_reply_bytes = max(
+            (kept_bytes_max - self.sessions.kept_bytes) // _SHARES, _ROOM_BYTES_MIN
+        )
+        return max(0, self.wire_config.result_bytes_max - one_reply_bytes)
