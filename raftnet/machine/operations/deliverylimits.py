@@ -36,7 +36,7 @@ _EARLY_NS = 100 * _NS_PER_MS
 
 
 def _by_settings(queue: Queue, now_ms: int) -> int:
-    """Return how many messages the queue's settings allow it to deliver now."""
+    """Return the number of messages that the queue may deliver now, going by its settings alone."""
     settings = queue.settings
     allowed = U64_MAX
     if settings is None:
@@ -47,9 +47,11 @@ def _by_settings(queue: Queue, now_ms: int) -> int:
         allowed = settings.leased_max - len(queue.leased or ())
     if settings.rate_per_day:
         now_ns = now_ms * _NS_PER_MS
-        # Count the intervals that can start between the next free time and the latest time that may
-        # be served early. If the free time is later than that, the count is 0 or less.
-        spare_ns = now_ns + _EARLY_NS - max(queue.free_ns, now_ns)
+        # A delivery may happen now if it is due within _EARLY_NS. That allows the next delivery,
+        # and one more for each whole interval in `spare_ns`. If `spare_ns` is negative, it allows
+        # none.
+        next_due_ns = max(queue.free_ns, now_ns)
+        spare_ns = now_ns + _EARLY_NS - next_due_ns
         allowed = min(allowed, spare_ns // _interval_ns(settings.rate_per_day) + 1)
     return max(0, allowed)
 
@@ -57,13 +59,15 @@ def _by_settings(queue: Queue, now_ms: int) -> int:
 def first_wake(queue: Queue) -> tuple[int, int] | None:
     """Return when the queue's rate lets it serve its next waiter, as (time in ms, 0).
 
-    Returns None if the queue has no waiter or no ready message, or if another setting stops it. The
-    0 is the tie-breaker that the index `DeliveryLimits.due` expects.
+    Returns None if waiting for that time would not help. The 0 is the tie-breaker that the index
+    `DeliveryLimits.due` expects.
     """
-    if queue.waiters is None or not queue.ready() or is_leased_out(queue) or is_paused(queue):
+    if queue.waiters is None or not queue.ready():
         return None
-    # This is `free_ns - _EARLY_NS`, rounded up to whole milliseconds.
-    wake_ms = -((_EARLY_NS - queue.free_ns) // _NS_PER_MS)
+    if is_leased_out(queue) or is_paused(queue):  # it is at its limit of leases, or paused
+        return None
+    wake_ns = queue.free_ns - _EARLY_NS
+    wake_ms = -(-wake_ns // _NS_PER_MS)  # rounded up
     return max(0, wake_ms), 0
 
 
@@ -90,9 +94,11 @@ class DeliveryLimits:
     def __init__(self, executor: "Executor") -> None:
         self._executor = executor
         self.due = DueQueues(executor.queues.by_name, first_wake, executor.throttle.stops_waiters)
+        # Add `due` to the tuple of all such timer indexes, which are updated when a queue is added
+        # or removed.
         executor.queues.due += (self.due,)
-        self._serve_budget = 0  # how many more messages the current entry may give to waiters
-        self._budget_index = 0  # the index of the entry that this budget belongs to
+        self._serve_budget = 0  # how many more messages this log entry may give to waiters
+        self._budget_index = 0  # the log index of the entry that this budget belongs to
 
     def permitted(self, name: bytes, queue: Queue, is_lease: bool) -> int:
         """Return how many messages the queue's settings and the throttle let it deliver now."""
@@ -106,7 +112,8 @@ class DeliveryLimits:
         """Return the limit that keeps the queue from leasing a ready message now."""
         if not queue.ready() or self.permitted(name, queue, is_lease=True):
             return Bound.NONE
-        if _by_settings(queue, self._executor.now_ms):
+        allowed_by_settings = _by_settings(queue, self._executor.now_ms)
+        if allowed_by_settings:
             return Bound.MEMORY  # the settings allow a lease, so the throttle prevents it
         if is_paused(queue):
             return Bound.PAUSED
@@ -127,8 +134,8 @@ class DeliveryLimits:
     ) -> tuple[Result, int, int]:
         """Deliver up to `count` messages within the limits, from a queue that has a ready one.
 
-        With `lease_ms` 0 they are dequeued, and otherwise leased. `tells_sent` asks for a result
-        that includes the enqueue times. `options` are the flags of a RECEIVE command, or 0.
+        With `lease_ms` 0 they are dequeued, and otherwise leased. If `tells_sent` is true, the
+        result tells when each message was sent. `options` are the flags of a RECEIVE command, or 0.
 
         Returns (result, remaining room, work). The work is the number of delivered messages, plus
         extra work if a RECEIVE skipped messages or made dead letters.
@@ -150,7 +157,9 @@ class DeliveryLimits:
                 )
             delivered = executor.leases.next_delivery - first_delivery
             if delivered and executor.throttle.is_on:
-                executor.throttle.add(name, -delivered)  # each lease costs the queue a credit
+                # The throttle limits leases by giving each queue a number of credits. Each lease
+                # uses one.
+                executor.throttle.add(name, -delivered)
         else:
             result, room, delivered = self._dequeue(name, queue, count, room)
         if delivered and queue.settings is not None and queue.settings.rate_per_day:
@@ -163,10 +172,12 @@ class DeliveryLimits:
         """Adapt `queue.free_ns` to a new rate, so that the next delivery is due one new interval
         after the last one.
 
-        It is reset to 0 instead if the old or the new rate is unlimited, and always in state
-        versions before STEADY_SINCE.
+        A rate of 0 means unlimited. If either rate is 0, `free_ns` becomes 0. It also does if the
+        cluster still follows the rules of an older release, that is, has a state version below
+        STEADY_SINCE.
         """
         free_ns = 0
+        # If the old rate is unlimited, `queue.free_ns` is 0.
         if queue.free_ns and new_per_day and self._executor.state_version >= STEADY_SINCE:
             free_ns = max(0, queue.free_ns - _interval_ns(old_per_day) + _interval_ns(new_per_day))
         self._set_free_ns(queue, free_ns)
@@ -196,6 +207,7 @@ class DeliveryLimits:
         executor = self._executor
         dequeued: list[tuple[int, bytes]] = []
         while len(dequeued) < count:
+            # Take the next ready message, whatever its form, if it fits into `room`.
             taken, room = queue.take_mixed(1, room)
             if not taken:
                 break
@@ -208,11 +220,13 @@ class DeliveryLimits:
             dequeued.append((message.id, bytes(message.body)))
             if message.tags:  # it is in a group, or is a job
                 executor.groups_and_jobs.leave(name, queue, message)
-        if not dequeued:
+        if not dequeued:  # the caller saw a ready message, so that message did not fit
             return (REPLY_FULL, b""), room, 0
         count_events(executor, queue, DONE, len(dequeued))
         executor.touched(name)  # the queue has changed
-        executor.may_be_due = True  # a job's key or a deadline may have changed
+        # Finishing a job gives its key an expiry time, and a message that became ready may have one
+        # too. So the machine must check again what is due next.
+        executor.may_be_due = True
         queue.used_ms = executor.now_ms
         return (OK, commands.encode_messages(dequeued)), room, len(dequeued)
 
@@ -227,7 +241,8 @@ class DeliveryLimits:
             wait = queue.first_waiter()
             if not self.permitted(name, queue, bool(wait.lease_ms)) or not self._may_serve():
                 break
-            room = executor.take_waiter(queue, wait)  # removes the waiter
+            # Remove the waiter from the queue. This returns the bytes that its result may take.
+            room = executor.take_waiter(queue, wait)
             result, _, work = self.take(
                 name,
                 queue,
@@ -235,13 +250,14 @@ class DeliveryLimits:
                 room,
                 wait.lease_ms,
                 wait.consumer,
-                wait.tells_sent,
+                wait.tells_sent,  # whether the result includes the enqueue times
                 wait.options,
             )
-            # The machine sends the replies to the waits in `ended`.
-            executor.ended.append((wait, *executor.explained(result)))
-            self._serve_budget -= work or 1  # a refusal is work too
-        self.note(name, queue)
+            # If the result did not fit because of the limit on stored replies, name that limit.
+            status, payload = executor.explained(result)
+            executor.ended.append((wait, status, payload))  # the machine sends these replies
+            self._serve_budget -= work or 1  # the work is 0 if `take` refused; count that as 1
+        self.note(name, queue)  # if the rate holds waiters back, add the queue to `due`
 
     def _may_serve(self) -> bool:
         """Return whether the log entry that is being applied has budget left to serve another
@@ -259,7 +275,8 @@ class DeliveryLimits:
             self.due.note(name, *wake)
 
     def wake(self) -> None:
-        """Serve the waiters whose time has come."""
+        """Serve the waiters whose time has come. Each log entry may serve only a limited number of
+        messages, so later entries serve the remaining waiters."""
         executor = self._executor
         while self._may_serve():
             earliest: Any = self.due.earliest()

@@ -70,14 +70,15 @@ class GroupsAndJobs:
             self.join(name, queue, message)
 
     def join(self, name: bytes, queue: Queue, message: Message) -> None:
-        """Make a message ready. If its group is full, or has messages that are already waiting, put
-        it behind them instead."""
+        """Make a message ready. The message goes behind instead if its group is full, or if other
+        messages of the group are behind already."""
         group = message.group
         if group:
             if queue.groups is None:
                 queue.groups = Groups()
             groups = queue.groups
             inside_count = groups.inside.get(group, 0)
+            # A group with no message inside has none behind either.
             if inside_count and (
                 inside_count >= _limit_of(queue) or groups.first_behind(group) is not None
             ):
@@ -94,13 +95,11 @@ class GroupsAndJobs:
         self._count(queue.groups, message.group, 1)
 
     def rejoin(self, name: bytes, queue: Queue, message: Message) -> None:
-        """Return a message to its group after it was leased in a batch, together with others of the
-        group, and was not completed.
-
-        It goes behind, at its old position, and so leaves the inside of the group. When the last
-        message of the batch has left, the group's first message is let in.
-        """
+        """Move a message from inside its group to its old position behind. Call this for a message
+        that was leased in a batch, together with others of the group, and was not completed."""
         self._put_behind(name, queue, message)
+        # This lets the first message in only if the group has room. With a limit of one, that is
+        # when no other message of the batch is still inside.
         self._let_in(name, queue, message.group)
 
     def _put_behind(self, name: bytes, queue: Queue, message: Message) -> None:
@@ -191,11 +190,14 @@ class GroupsAndJobs:
                 break
             if self._executor.journal is not None:
                 self._executor.journal.append((queue.put_behind, message))
-            # Make the message ready, with a new place after all others.
-            deliveries.put(name, queue, message.at(deliveries.place(), message.ready_ms))
+            # Make a copy of the message ready. Its new *place*, the number that orders it in the
+            # queue, is higher than all others.
+            new_place = deliveries.place()
+            deliveries.put(name, queue, message.at(new_place, message.ready_ms))
             admitted += 1
         if admitted != 1:  # one out and one in leaves the count as it is
-            self._count(groups, group, admitted - 1)
+            net_change = admitted - 1
+            self._count(groups, group, net_change)
 
     def _count(self, groups: Groups, group: bytes, change: int) -> None:
         """Change the number of messages inside a group, and undo that if the transaction fails."""

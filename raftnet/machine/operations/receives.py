@@ -65,8 +65,11 @@ class Receives:
     @handles(Operation.RECEIVE)
     def _prepare_receive(self, command: bytes) -> Prepared:
         name, count, wait_ms, lease_ms, consumer, options = receives.decode_receive(command)
+        # A RECEIVE may wait only if it is alone in its request and has a session. The machine
+        # starts such a wait itself, so any wait that gets here breaks that rule.
         if wait_ms:
             return LIMIT, b"a wait is alone in its request and has a session"
+        # The name of the limit that the arguments exceed, or None.
         exceeded_limit = self._executor.queue_operations.checked_lease(count, wait_ms, lease_ms)
         if exceeded_limit:
             return LIMIT, exceeded_limit
@@ -78,13 +81,15 @@ class Receives:
         queue = executor.queues.by_name.get(name)
         if queue is None or not queue.ready():
             return EMPTY, b""
-        if not executor.moves:  # the request has used up its budget of messages to handle
+        if not executor.moves:  # the number of messages that the request may still handle
             return REPLY_FULL, b""
-        # Part of the room may be withheld, because sessions have little space left to store
-        # replies. They do not store leased messages, so start again with all of the room.
+        # The node stores each reply for retries. When the space for that runs low, part of the room
+        # is withheld. But a stored reply omits leased messages, so start again with all the room.
         if executor.withheld:
             return executor.with_all_room(self._receive, name, asked)
         count, lease_ms, consumer, options = asked
+        # Lease the messages. `work` is their number, plus an amount for those that were skipped or
+        # buried.
         result, executor.room, work = executor.limits.take(
             name,
             queue,
@@ -101,7 +106,8 @@ class Receives:
     def lease(self, name: bytes, queue: Queue, room: int, asked: _Asked) -> tuple[Result, int, int]:
         """Lease messages of a queue that has a ready one, in a result of up to `room` bytes.
 
-        Returns (result, remaining room, work for the messages that were skipped or buried).
+        Returns (result, remaining room, work). The work counts 1 for each skipped message, and
+        BURIAL_WORK for each buried one.
         """
         executor = self._executor
         config = executor.config
@@ -111,17 +117,19 @@ class Receives:
             return (LIMIT, b"leases_max"), room, 0
         queue.used_ms = executor.now_ms
         work = 0
+        work_max = config.page_work_max  # the same limit as for one page of a listing
         is_reply_full = False
         picked: list[tuple[Message, Message]] = []  # each message before and after its delivery
         delivery = executor.leases.next_delivery
-        if executor.shards.number:  # in a sharded store, the high bits identify the queue's slot
-            delivery += first_delivery(name)
+        if executor.shards.number:  # the store is sharded
+            delivery += first_delivery(name)  # adds high bits that identify the queue's slot
 
         # Repeat if a pass only buried messages: that may have made others of their groups ready.
         while True:
             spent = []
-            for message, turn in self._candidates(name, queue, options):
-                if turn is None:  # skip it: another batch of its group is still leased
+            # `batch_rank` is 0 outside a batch, and None if the message must be skipped.
+            for message, batch_rank in self._candidates(name, queue, options):
+                if batch_rank is None:  # another batch of its group is still leased
                     work += 1
                 elif options & LATE and self._is_spent(name, queue, message):
                     spent.append(message)
@@ -130,19 +138,21 @@ class Receives:
                     late_receipt = 0
                     if options & LATE:
                         late_receipt = delivery + len(picked)
-                    delivered = message.delivered(late_receipt, turn)
+                    delivered = message.delivered(late_receipt, batch_rank)
+                    # The message's row in the result has fixed fields, the body, and encoded
+                    # attributes such as the group (`row_end`).
                     size = len(message.body) + len(delivered.row_end()) + TOLD_OVERHEAD_BYTES
                     is_reply_full = size > room
                     if is_reply_full:
                         break
                     room -= size
                     picked.append((message, delivered))
-                if len(picked) == count or work >= config.page_work_max:
+                if len(picked) == count or work >= work_max:
                     break
             self._take_out(queue, [*spent, *(message for message, _ in picked)])
             for message in spent:
                 executor.deliveries.bury_spent(name, queue, message)
-            if picked or is_reply_full or not spent or work >= config.page_work_max:
+            if picked or is_reply_full or not spent or work >= work_max:
                 break
         if not picked:
             if is_reply_full:
@@ -171,40 +181,45 @@ class Receives:
     def _candidates(
         self, name: bytes, queue: Queue, options: int
     ) -> Iterator[tuple[Message, int | None]]:
-        """Yield (message, turn) for the messages that a RECEIVE may lease, in the order of
+        """Yield (message, rank) for the messages that a RECEIVE may lease, in the order of
         delivery.
 
-        `turn` is the rank with which a message of a batch returns to its group. It is 0 for a
-        message that is not part of a batch, and None for one that must be skipped because another
-        batch of its group is still leased.
+        The rank is the one with which a message of a batch returns to its group. It is 0 for a
+        message that is not part of a batch, and None for one that must be skipped. A message's
+        `place`, the number that orders it in the queue, can serve as a rank.
         """
-        held_groups = self._executor.leases.held_groups
-        is_serial = (queue.settings or defaults_of(name)).group_limit == 1
+        groups_with_leased_batch = self._executor.leases.held_groups
+        delivers_one_at_a_time = (queue.settings or defaults_of(name)).group_limit == 1
         for message in map(queue.message_of, queue.items()):
             group = message.group
             groups = queue.groups
             if not (group and options & BATCH):
                 yield message, 0
-            elif (name, group) in held_groups:
+            elif (name, group) in groups_with_leased_batch:
                 yield message, None
-            elif message.origin:
-                # A dead letter does not return to a group. Its turn only marks it as in a batch.
+            elif message.origin:  # only a dead letter has a queue of origin
+                # It does not return to a group, so its rank only marks it as part of a batch.
                 yield message, message.place
-            elif not is_serial or groups is None or groups.inside[group] > 1:
-                yield message, 0  # a batch needs a group with only this message inside
+            elif not delivers_one_at_a_time or groups is None or groups.inside[group] > 1:
+                # A batch needs a group that delivers one message at a time, and has only this
+                # message inside.
+                yield message, 0
             else:
-                # This message starts a batch, and needs a turn before those of the messages behind
+                # This message starts a batch, and needs a rank before those of the messages behind
                 # it. Its own place in the queue would be too late, because it got that place only
                 # when it became ready.
                 next_in_group = groups.first_behind(group)
                 if next_in_group is None:
-                    turn = message.place
+                    first_rank = message.place
                 else:
-                    turn = next_in_group.rank - 1
-                yield message, turn
-                if not turn or (options & LATE and self._is_spent(name, queue, message)):
+                    first_rank = next_in_group.rank - 1
+                yield message, first_rank
+                # A rank of 0 leaves the message outside any batch, and a spent message is buried.
+                # In both cases, no batch starts.
+                if not first_rank or (options & LATE and self._is_spent(name, queue, message)):
                     continue
                 # The batch continues with the messages behind it, up to the first spent one.
+                # `behind` is sorted, and `(group,)` sorts just before the entries of this group.
                 for follower_group, rank, follower in groups.behind.after((group,)):
                     if follower_group != group:
                         break
@@ -213,11 +228,13 @@ class Receives:
                     yield follower, rank
 
     def _is_spent(self, name: bytes, queue: Queue, message: Message) -> bool:
-        """Return whether a message has used up its deliveries, and can become a dead letter."""
+        """Return whether a message has used up its deliveries, and there is a dead-letter queue to
+        bury it in."""
         limit = (queue.settings or defaults_of(name)).delivery_limit  # 0 means no limit
         if not 0 < limit <= message.deliveries:
             return False
-        return bool(self._executor.deliveries.dead_letters_of(name, queue))
+        dead_letter_queue = self._executor.deliveries.dead_letters_of(name, queue)  # b"" if none
+        return bool(dead_letter_queue)
 
     def _take_out(self, queue: Queue, messages: list[Message]) -> None:
         """Remove messages from the queue, to lease or bury them. A message that was behind in its
@@ -226,6 +243,8 @@ class Receives:
         plain_ids = []
         for message in messages:
             if queue.is_behind(message):
+                # Remove it from the messages behind, and count it as inside. This call adds its own
+                # entries to the journal.
                 executor.groups_and_jobs.take_in(queue, message)
             elif queue.indexed(message.id) is None:  # it is stored as only its id and body
                 plain_ids.append(message.id)
@@ -272,43 +291,52 @@ class Receives:
         executor = self._executor
         deliveries = executor.deliveries
         entry = queue.indexed(message_id)  # a Lease if it is leased, a Message if it is ready
+        # `entry.receipt` is 0 without a LATE receipt, so a `delivery` of 0 must not match it.
         if isinstance(entry, Message) and delivery and entry.receipt == delivery:
             # The lease has ended, but its LATE receipt is still valid. Restore the lease. An
             # extension is refused if the queue or the cluster already has all the leases it may.
             if settle.lease_ms == 0:  # the message is back in the queue already
                 return Outcome.DONE
             if settle.lease_ms and (
-                is_leased_out(queue)
+                is_leased_out(queue)  # the queue is at its limit of leases
                 or executor.leases.by_delivery.size >= executor.config.leases_max
             ):
                 return Outcome.STALE
             lease = self._resume(settle.queue, queue, entry)
         elif isinstance(entry, Lease) and entry.delivery == delivery:
             lease = entry
-            # Past its deadline, the lease counts only with a LATE receipt, and not in a batch.
-            has_expired = lease.deadline_ms <= executor.now_ms
-            if has_expired and (not lease.message.receipt or lease.message.turn):
-                return Outcome.STALE
+            if lease.deadline_ms <= executor.now_ms:  # the lease has expired
+                if not lease.message.receipt:  # it has no LATE receipt
+                    return Outcome.STALE
+                if lease.message.turn:  # it is in a batch, whose receipts end with their leases
+                    return Outcome.STALE
         else:
             return Outcome.STALE
 
-        executor.touched(settle.queue)
+        executor.touched(settle.queue)  # marks the queue of this name as changed
         if settle.lease_ms is None:
             deliveries.acknowledge(lease)
         elif settle.lease_ms:
             deliveries.extend(lease, settle.lease_ms)
         else:
             became_dead_letter = deliveries.give_back(
-                lease, executor.now_ms, int(Reason.NACKED), settle.reason, 0, keeps_receipt=True
+                lease,
+                executor.now_ms,
+                int(Reason.NACKED),  # the code of the reason
+                settle.reason,  # the consumer's own text
+                0,  # no delay
+                keeps_receipt=True,
             )
             if became_dead_letter:
                 return Outcome.DEAD_LETTERED
         return Outcome.DONE
 
-    def _resume(self, name: bytes, queue: Queue, message: Message) -> Lease:
-        """Restore the last lease of a message that is ready again, because its LATE receipt is
-        used. Returns the lease. The event that recorded the end of that lease is removed from the
-        history."""
+    def _resume(self, queue_name: bytes, queue: Queue, message: Message) -> Lease:
+        """Restore the ended lease of a ready message, and return that lease. Call this when a
+        consumer settles the message with its LATE receipt.
+
+        The event that recorded the end of the lease is removed from the history.
+        """
         self._take_out(queue, [message])
         *earlier_events, lease_end = message.history
         resumed = Message(
@@ -319,16 +347,16 @@ class Receives:
             message.deliveries,
             message.expires_ms,
             message.origin,
-            pack(earlier_events),
+            pack(earlier_events),  # a Message stores its history in packed form
             message.sent_ms,
             message.ready_ms,
             message.tags,
             message.receipt,
         )
         lease = Lease(
-            message.receipt,
+            message.receipt,  # the delivery number of the ended lease
             resumed,
-            name,
+            queue_name,
             self._executor.now_ms,  # the deadline; the caller ends or extends the lease at once
             lease_end.taken_ms,
             lease_end.consumer,

@@ -50,16 +50,18 @@ class Throttle:
             return
         # The old allowance may have stopped some queues, so set their timers again.
         for name, queue in executor.queues.by_name.items():
-            if not queue.ordinary or queue.expiries:  # an ordinary queue has no waiting consumers
-                executor.deliveries.expiries.note_first(name)
-                executor.limits.due.note_first(name)
+            # Only a queue that is not `ordinary` can have waiting consumers.
+            if not queue.ordinary or queue.expiries:
+                executor.deliveries.expiries.note_first(name)  # the timer for expiring messages
+                executor.limits.due.note_first(name)  # the timer for waiting consumers
 
     def credit(self, name: bytes) -> int:
         """Return the credits that a queue has, or those that it would draw on its first use."""
-        left = self.left
+        allowance = self.left  # what no queue has drawn yet
         share = 0
-        if left.queues:  # more queues may still draw
-            share = max(left.few, left.spare // _SHARE_DIVISOR)
+        if allowance.queues:  # the number of queues that may still draw
+            # A part of the spare credits, but at least the minimum share `few`.
+            share = max(allowance.few, allowance.spare // _SHARE_DIVISOR)
         return self.credits.get(name, share)
 
     def add(self, name: bytes, change: int) -> None:
@@ -67,13 +69,15 @@ class Throttle:
         them. The throttle must be on."""
         executor = self._executor
         left = self.left
-        credit = self.credit(name)
+        balance = self.credit(name)  # on its first use, the share that the queue draws
         if executor.journal is not None:  # in a transaction
             executor.journal.append((self._undo, name, self.credits.get(name), left))
         if name not in self.credits and left.queues:  # the queue draws its share
-            self.left = left._replace(spare=max(0, left.spare - credit), queues=left.queues - 1)
-        self.credits[name] = credit + change
-        if not credit:  # the queue had no credits, so its expiry timer may have been dropped
+            self.left = left._replace(spare=max(0, left.spare - balance), queues=left.queues - 1)
+        self.credits[name] = balance + change
+        # A queue without credits may have lost its expiry timer, so set the timer again. That is
+        # harmless if the queue still has no credits.
+        if not balance:
             executor.deliveries.expiries.note_first(name)
 
     def _undo(self, name: bytes, credit: int | None, left: Allowance) -> None:
