@@ -88,10 +88,11 @@ class MessageListing:
         Returns None if the request has no listing left, and an empty queue if the name is unknown.
         """
         executor = self._executor
-        if not executor.listings:
+        if not executor.listings:  # the number of listings left
             return None
         executor.listings -= 1
-        return executor.queues.by_name.get(name) or executor.queues.forgotten  # always empty
+        empty_queue = executor.queues.forgotten  # one shared Queue that never holds anything
+        return executor.queues.by_name.get(name) or empty_queue
 
     def _finish(self, payload: bytes) -> Result:
         """Return the payload as the result, or a refusal if it does not fit into the reply."""
@@ -103,13 +104,14 @@ class MessageListing:
     def _waiters(self, name: bytes, limit: int) -> Result:
         """Perform a WAITERS: return the number of waiting consumers, and the first `limit`."""
         queue = self._begin_listing(name)
-        if queue is None:
+        if queue is None:  # the request has made as many listings as it may
             return REPLY_FULL, b""
         total = 0
         shown = []
         if queue.waiters:
             total = len(queue.waiters)
             for wait in islice(queue.waiters.values(), limit):
+                # `count` is the number of messages that the consumer asks for.
                 shown.append(Waiter(wait.consumer, wait.count, wait.lease_ms))
         return self._finish(listings.encode_waiters_result(total, shown))
 
@@ -120,10 +122,11 @@ class MessageListing:
         reply.
         """
         queue = self._begin_listing(name)
-        if queue is None:
+        if queue is None:  # the request has made as many listings as it may
             return REPLY_FULL, b""
         executor = self._executor
         work_left = executor.config.page_work_max
+        # Reserve the most bytes that a page can take apart from its rows.
         room = executor.room - listings.PAGE_BYTES_MAX
         states = query.states
         limit = query.limit
@@ -143,7 +146,7 @@ class MessageListing:
 
         rows: list[bytes] = []
         last_examined = None
-        continue_after = START  # START means that no page follows
+        continue_after = START  # the empty position; in a result, it means that no page follows
         for found in candidates:
             if last_examined is not None and (work_left <= 0 or len(rows) == limit):
                 continue_after = _position(last_examined)
@@ -156,7 +159,7 @@ class MessageListing:
             else:
                 body, history = message, ()
             # The state must be wanted, and the text must be in the body or in a failure reason.
-            # `find` is faster than `in`, which first tries to read the text as a number.
+            # (`bytes.find` is faster than the operator `in`.)
             if found[0] & states and (
                 not text
                 or bytes(body).lower().find(text) >= 0
@@ -170,7 +173,8 @@ class MessageListing:
                     break
                 room -= len(row)
                 rows.append(row)
-            # The work is one for the message, and one for each KiB of its body and each event.
+            # Count one unit of work for the message, each KiB of its body, and each event of its
+            # history.
             work_left -= 1 + len(body) // _BYTES_PER_WORK + len(history)
             last_examined = found
         page = listings.encode_page(
@@ -211,7 +215,8 @@ def _by_id(queue: Queue, message_id: int) -> list[Found]:
         return [(_LEASED, entry.message.place, entry.message.priority, entry.message, entry)]
     if isinstance(entry, tuple):  # a delayed message
         return [_delayed(entry)]
-    # The rank is the place, unless the message has a position of its own within its group.
+    # Messages that are behind are listed by their *rank*, their order within the group. The rank
+    # equals the place, except that a message that came back from a batch keeps its old rank.
     if queue.is_behind(entry):
         return [(_BEHIND, entry.rank, entry.priority, entry, 0)]
     return [(_READY, entry.rank, entry.priority, entry, 0)]
@@ -220,16 +225,20 @@ def _by_id(queue: Queue, message_id: int) -> list[Found]:
 def _in_order(queue: Queue, leases: Leases, query: Query, most: int) -> Iterator[Found]:
     """Yield the messages after the query's position, in the order of a listing.
 
-    That order is ready, delayed, leased, behind, and the values of the states rise in the same
-    order. States that the query does not select are skipped. The caller must take at most `most`
-    ready messages.
+    That order is ready, delayed, leased, behind. A delayed message is SCHEDULED, RETRYING or
+    WAITING. States that the query does not select are skipped.
+
+    Only `most` plain messages are read from each priority. A caller that takes more than `most`
+    messages would therefore miss some.
     """
     wanted = query.states
-    # The last message of the previous page. Depending on its state, `number` is its priority, its
-    # due time or its delivery.
+    # The last message of the previous page. `number` is its priority if it was ready, its due time
+    # if delayed, and the number of its lease if leased. The values of the states rise in the order
+    # of the listing.
     last_state, number, place, group = query.after
     if wanted & _READY and last_state <= _READY:
         yield from _ready(queue, query.after, most)
+    # DELAYED is the mask SCHEDULED | RETRYING.
     if wanted & (DELAYED | _WAITING) and last_state < _LEASED and queue.delayed:
         start: tuple[int | bytes, ...] = ()
         # Delayed messages are sorted by (due time, place).
@@ -247,7 +256,8 @@ def _in_order(queue: Queue, leases: Leases, query: Query, most: int) -> Iterator
             yield _LEASED, message.place, message.priority, message, lease
     if wanted & _BEHIND and queue.groups:
         start = ()
-        # These messages are sorted by (group, rank), and `place` holds the rank.
+        # These messages are sorted by group, and then by their *rank* within the group. For such a
+        # message, the position has the rank in `place`.
         if last_state == _BEHIND:
             start = (group, place + 1)
         for _, rank, message in queue.groups.behind.after(start):
@@ -263,13 +273,16 @@ def _ready(queue: Queue, after: Position, most: int) -> Iterator[Found]:
     levels = {0: queue, **(queue.levels or {})}  # by priority; the queue itself holds priority 0
     for priority in sorted(levels, reverse=True):
         first_place = 0
-        if after.state:  # not the first page; `after.number` is a priority
+        # `after` is the previous page's last message, or has the state 0 on the first page. For a
+        # ready message, `after.number` is its priority.
+        if after.state:
             if priority > after.number:
                 continue
             if priority == after.number:
                 first_place = after.place + 1
         level = levels[priority]
-        # Merge the plain messages with the others, which are sorted (place, Message) pairs.
+        # Merge the plain messages with the others, which are sorted (place, Message) pairs. A plain
+        # message's id is also its place.
         special = level.special.after((first_place,)) if level.special else ()
         for place, message in merge(plainbyid.starting_at(level, first_place, most), special):
             yield _READY, place, priority, message, 0
@@ -287,11 +300,14 @@ def _delayed(entry: tuple[int, int, Message]) -> Found:
 # --- one message
 
 
-def _has_reason(history: tuple[Event, ...], text: bytes) -> bool:
-    """Return whether the reason of any event in the history contains `text`, which is in lower
-    case. For an event without a text, a standard phrase such as "lease expired" is searched."""
+def _has_reason(history: tuple[Event, ...], search_text: bytes) -> bool:
+    """Return whether `search_text`, which is in lower case, occurs in any event of the history.
+
+    An event is searched by its `text`. If that is empty, the standard phrase for its `reason` code
+    is searched instead, such as "lease expired".
+    """
     return any(
-        (event.text.lower() or _REASON_WORDS.get(event.reason, b"")).find(text) >= 0
+        (event.text.lower() or _REASON_WORDS.get(event.reason, b"")).find(search_text) >= 0
         for event in history
     )
 

@@ -74,14 +74,17 @@ class MessageOperations:
         return OK, (self._perform, name, (partial(self._promote, delay=delay), ids))
 
     def _perform(self, name: bytes, arguments: tuple[Change, tuple[int, ...]]) -> Result:
-        """Apply a change to the messages with these ids, and return one outcome for each id.
+        """Cancel or promote the messages with some ids, and return one outcome for each id.
 
-        `executor.moves` is the number of messages that the request may still move. Each id counts
-        against it, and so does the search through a long queue.
+        `arguments` is (the function that cancels or promotes, the ids). `executor.moves` is the
+        request's budget: the number of messages that it may still handle. Each id counts against
+        it, and so does the search through a long queue.
         """
         executor = self._executor
         change, ids = arguments
         if executor.moves < len(ids):
+            # A spent budget has the same status as a full reply: the client must use another
+            # request.
             return REPLY_FULL, b""
         executor.moves -= len(ids)
         queue = executor.queues.by_name.get(name)
@@ -127,18 +130,20 @@ class MessageOperations:
         groups_and_jobs = self._executor.groups_and_jobs
         if isinstance(entry, tuple):
             due_ms, _, message = entry
-            self._take_delayed(queue, due_ms, message)
-            occupies_group = was_delivered(message)  # a retry keeps its place in the group
+            self._remove_from_delayed(queue, due_ms, message)
+            # While a message waits for a retry, it still holds the turn of its group.
+            holds_group_turn = was_delivered(message)
         else:
             message = entry
-            occupies_group = not queue.is_behind(entry)
-            if occupies_group:
+            is_ready = not queue.is_behind(entry)
+            holds_group_turn = is_ready  # matters only if the message has a group
+            if is_ready:
                 queue.remove(message)
                 self._record_undo(queue.put, message.place, message, message.priority)
             else:
                 groups_and_jobs.remove_behind(queue, message)
         if message.tags:  # it is in a group, or is a job
-            groups_and_jobs.leave(name, queue, message, jobs.FAILED, reason, occupies_group)
+            groups_and_jobs.leave(name, queue, message, jobs.FAILED, reason, holds_group_turn)
 
     def _promote(
         self, name: bytes, queue: Queue, ids: list[int], delay: NewDelay = NO_DELAY
@@ -171,13 +176,13 @@ class MessageOperations:
         """Give a delayed message a new due time, or end its delay if that time has passed."""
         now_ms = self._executor.now_ms
         start_ms = now_ms
-        if delay.since_enqueue and message.sent_ms:
+        if delay.since_enqueue and message.sent_ms:  # `sent_ms` is 0 if the time is unknown
             start_ms = message.sent_ms
-        due_ms = later(start_ms, delay.delay_ms)
+        due_ms = later(start_ms, delay.delay_ms)  # the sum, capped at 64 bits
         if due_ms <= now_ms:
             self._end_delay(name, queue, old_due_ms, message)
             return
-        self._take_delayed(queue, old_due_ms, message)
+        self._remove_from_delayed(queue, old_due_ms, message)
         if message.expires_ms and was_delivered(message):
             # The time to live is already running, and the delay must not outlast it.
             due_ms = min(due_ms, message.expires_ms)
@@ -189,15 +194,19 @@ class MessageOperations:
     def _end_delay(self, name: bytes, queue: Queue, due_ms: int, message: Message) -> None:
         """End the delay of a message now. `due_ms` is when the delay would have ended."""
         executor = self._executor
-        self._take_delayed(queue, due_ms, message)
+        self._remove_from_delayed(queue, due_ms, message)
         executor.touched(name)
+        # `due_ms` may be in the past, if the machine has not yet got round to this message.
         ready_ms = min(due_ms, executor.now_ms)
         if message.expires_ms and not was_delivered(message):
-            # The time to live starts when the message is first ready.
-            message = message.expiring(message.expires_ms - (due_ms - ready_ms))
+            # The time to live starts when the message is first ready. The expiry time assumed that
+            # this would be at `due_ms`, so move it earlier by the part of the delay that is
+            # skipped.
+            skipped_ms = due_ms - ready_ms
+            message = message.expiring(message.expires_ms - skipped_ms)
         executor.deliveries.after_delay(name, queue, ready_ms, message)
 
-    def _take_delayed(self, queue: Queue, due_ms: int, message: Message) -> None:
+    def _remove_from_delayed(self, queue: Queue, due_ms: int, message: Message) -> None:
         """Remove a message from the queue's delayed messages."""
         queue.undo_delay(due_ms, message)  # the inverse of `queue.delay`
         self._record_undo(queue.delay, due_ms, message)

@@ -46,13 +46,13 @@ if TYPE_CHECKING:
 _REDRIVEN = int(Reason.REDRIVEN)
 _RESULT_BYTES = 16  # the size of the result of PURGE and REDRIVE
 _EXAMINED_PER_MOVED = 10  # messages that REDRIVE looks at for each that it may move
-_NO_ROOM_LIMIT = 1 << 62
+_UNLIMITED_BYTES = 1 << 62
 _LOOKUP_BY_ID_SINCE = 4  # from this state version, REDRIVE_WITH examines only the given ids
 
 # The arguments of a REDRIVE_WITH: the destination (empty: each message's origin), the limit, the
 # (priority, place) after which to start, and the sorted ids (empty: all dead letters).
 Choice = tuple[bytes, int, tuple[int, int] | None, list[int]]
-_SpecialItem = tuple[int, Message, int]  # an Item that is not plain
+_NonPlainItem = tuple[int, Message, int]
 
 
 class PurgeRedrive:
@@ -86,7 +86,7 @@ class PurgeRedrive:
     @handles(Operation.REDRIVE)
     def _prepare_redrive(self, command: bytes) -> Prepared:
         name, to, limit = queuecommands.decode_redrive(command)
-        refusal = self._checked_redrive(name, to, limit)
+        refusal = self._refusal_of_redrive(name, to, limit)
         if refusal is not None:
             return refusal
         return OK, (self._redrive, name, (to, limit))
@@ -94,15 +94,17 @@ class PurgeRedrive:
     @handles(Operation.REDRIVE_WITH)
     def _prepare_redrive_with(self, command: bytes) -> Prepared:
         name, to, limit, after, ids = queuecommands.decode_redrive_with(command)
-        refusal = self._checked_redrive(name, to, limit)
+        refusal = self._refusal_of_redrive(name, to, limit)
         if refusal is not None:
             return refusal
+        # `ids` selects single messages, if it is not empty. There may be at most `limit` of them.
         if len(ids) > limit:
             return LIMIT, b"ids: as many as the limit"
         return OK, (self._redrive_with, name, (to, limit, after, sorted(set(ids))))
 
-    def _checked_redrive(self, name: bytes, to: bytes, limit: int) -> Prepared | None:
+    def _refusal_of_redrive(self, name: bytes, to: bytes, limit: int) -> Prepared | None:
         """Return the refusal of a redrive with these arguments, or None if they are valid."""
+        # LIMIT is the status for any argument that is not allowed.
         if to == name:
             return LIMIT, b"a queue's dead letters go to another queue"
         if not 1 <= limit <= self._config.redrive_count_max:
@@ -115,6 +117,7 @@ class PurgeRedrive:
         """Perform a PURGE. `arguments` is (limit, whether to remove leased messages too). The
         result has the number of removed messages, and the number that are left to remove."""
         executor = self._executor
+        # REPLY_FULL also stands for a request that has spent its budget of `moves`.
         if executor.room < _RESULT_BYTES or not executor.moves:
             return REPLY_FULL, b""
         executor.room -= _RESULT_BYTES
@@ -123,6 +126,7 @@ class PurgeRedrive:
             return OK, queueresults.encode_purge_result(0, 0)
         limit, includes_leased = arguments
         limit = min(limit, executor.moves)
+        # Mark the queue as changed, so that it is dropped afterwards if it is empty.
         executor.touched(name)
         removed = self._remove(name, queue, limit, includes_leased)
         if removed:
@@ -147,7 +151,7 @@ class PurgeRedrive:
         while removed < limit and queue.groups is not None and queue.groups.behind:
             _, _, message = queue.groups.behind.first()
             executor.groups_and_jobs.remove_behind(queue, message)
-            self._fail_purged(name, queue, message, is_inside=False)
+            self._fail_job_and_leave_group(name, queue, message, holds_group_turn=False)
             removed += 1
         while removed < limit:
             item = queue.take_oldest()
@@ -156,31 +160,34 @@ class PurgeRedrive:
             if journal is not None:
                 journal.append((queue.put_back, [item]))
             if has_tags:
-                self._fail_purged(name, queue, queue.message_of(item))
+                self._fail_job_and_leave_group(name, queue, queue.message_of(item))
             removed += 1
         while removed < limit and queue.delayed:
             due_ms, message = queue.end_delay()  # removes the one that is due first
             if journal is not None:
                 journal.append((queue.delay, due_ms, message))
-            if has_tags:  # only a message that waits for a retry has a place in its group
-                self._fail_purged(name, queue, message, is_inside=was_delivered(message))
+            if has_tags:
+                # A delayed message holds the turn of its group only if it waits for a retry.
+                self._fail_job_and_leave_group(
+                    name, queue, message, holds_group_turn=was_delivered(message)
+                )
             removed += 1
         while removed < limit and includes_leased and queue.leased:
             lease = executor.leases.by_delivery[queue.leased.first()]
             self._deliveries.finish(lease)
             count_events(executor, queue, PURGED_LEASED)
             if has_tags:
-                self._fail_purged(name, queue, lease.message)
+                self._fail_job_and_leave_group(name, queue, lease.message)
             removed += 1
         return removed
 
-    def _fail_purged(
-        self, name: bytes, queue: Queue, message: Message, is_inside: bool = True
+    def _fail_job_and_leave_group(
+        self, name: bytes, queue: Queue, message: Message, holds_group_turn: bool = True
     ) -> None:
-        """Mark the job of a purged message as failed, and free its place in its group. `is_inside`
-        is False if the message had no place there yet."""
+        """Store a failure as the result of a purged message, if it is a job. If the message is in a
+        group and held the group's turn, pass that turn to the group's next message."""
         self._executor.groups_and_jobs.fail(
-            name, queue, message, groupsandjobs.PURGED, is_inside=is_inside
+            name, queue, message, groupsandjobs.PURGED, is_inside=holds_group_turn
         )
 
     def _redrive(self, name: bytes, arguments: tuple[bytes, int]) -> Result:
@@ -189,6 +196,7 @@ class PurgeRedrive:
         Messages are taken from the head of the queue, and those that cannot move are put back.
         """
         executor = self._executor
+        # REPLY_FULL also stands for a request that has spent its budget of `moves`.
         if executor.room < _RESULT_BYTES or not executor.moves:
             return REPLY_FULL, b""
         executor.room -= _RESULT_BYTES
@@ -196,12 +204,13 @@ class PurgeRedrive:
         if queue is None:
             return OK, queueresults.encode_redrive_result(0, 0)
         to, limit = arguments
+        # Mark the queue as changed, so that it is dropped afterwards if it is empty.
         executor.touched(name)
         examined: list[Item] = []
         staying: list[Item] = []
         moving: list[tuple[bytes, Item]] = []
         for _ in range(min(limit * _EXAMINED_PER_MOVED, executor.moves)):
-            items, _ = queue.take_mixed(1, _NO_ROOM_LIMIT)  # remove the next ready message
+            items, _ = queue.take_mixed(1, _UNLIMITED_BYTES)  # the next ready message, in any form
             if not items:
                 break
             examined += items
@@ -217,7 +226,7 @@ class PurgeRedrive:
         if executor.journal is not None:
             # The journal is undone in reverse: take the staying ones out, then put all back.
             executor.journal.append((queue.put_back, examined))
-            executor.journal.append((queue.take_mixed, len(staying), _NO_ROOM_LIMIT))
+            executor.journal.append((queue.take_mixed, len(staying), _UNLIMITED_BYTES))
         self._add_to_destinations(name, queue, moving)
         return OK, queueresults.encode_redrive_result(len(moving), queue.ready())
 
@@ -231,10 +240,11 @@ class PurgeRedrive:
         executor = self._executor
         to, _, after, ids = choice  # `to` is the destination, or b"" for each message's origin
         queue = executor.queues.by_name.get(name)
-        # With a destination, all ids may be plain messages, which are moved in one step below.
+        # REPLY_FULL also stands for a request whose budget of `moves` is too small. With a
+        # destination, the budget must cover all ids, because plain messages are moved in one step.
         if not executor.moves or (to and executor.moves < len(ids)):
             return REPLY_FULL, b""
-        selected: list[_SpecialItem] = []
+        selected: list[_NonPlainItem] = []
         next_position = b""
         if queue is not None:
             selected, next_position = self._select(name, queue, choice)
@@ -244,6 +254,7 @@ class PurgeRedrive:
         executor.room -= size
         if queue is None:
             return OK, queueresults.encode_redrive_with_result(0, 0, b"")
+        # Mark the queue as changed, so that it is dropped afterwards if it is empty.
         executor.touched(name)
         journal = executor.journal
         for place, message, priority in selected:
@@ -267,7 +278,7 @@ class PurgeRedrive:
 
     def _select(
         self, name: bytes, queue: Queue, choice: Choice
-    ) -> tuple[list[_SpecialItem], bytes]:
+    ) -> tuple[list[_NonPlainItem], bytes]:
         """Select the messages that a REDRIVE_WITH moves, among those that are not plain.
 
         `choice` is (destination, limit, position after which to start, ids). Returns the items, and
@@ -280,11 +291,16 @@ class PurgeRedrive:
         if ids and executor.state_version >= _LOOKUP_BY_ID_SINCE:
             candidates = _ready_by_id(queue, ids, after)
         else:
-            candidates = queue.special_behind(after)  # all ready, non-plain ones after `after`
+            # All ready messages that are not plain and follow the position `after`. Despite its
+            # name, this method has nothing to do with groups.
+            candidates = queue.special_behind(after)
 
-        selected: list[_SpecialItem] = []
+        selected: list[_NonPlainItem] = []
         previous = None
         for message in candidates:
+            # Stop when the request's budget of moves is spent, or the limit is reached. The
+            # position to return is that of the last examined message, so one must have been
+            # examined.
             if previous is not None and (not executor.moves or len(selected) == limit):
                 return selected, queuecommands.encode_position(previous.priority, previous.place)
             executor.moves -= 1
@@ -310,18 +326,27 @@ class PurgeRedrive:
         for destination, item in moving:
             message = queue.message_of(item)
             if message.tags:
+                # The message leaves this queue unfinished. So it leaves its group here, and if it
+                # is a job, its result under this queue's name becomes a failure.
                 executor.groups_and_jobs.fail(name, queue, message, groupsandjobs.MOVED)
-            self._deliveries.send_back(
-                destination,
-                message,
-                Event(0, executor.now_ms, executor.index, message.deliveries, _REDRIVEN, b"", b""),
+            event = Event(
+                taken_ms=0,  # no lease is involved
+                ended_ms=executor.now_ms,
+                index=executor.index,
+                deliveries=message.deliveries,
+                reason=_REDRIVEN,
+                consumer=b"",
+                text=b"",
             )
+            self._deliveries.send_back(destination, message, event)
 
 
 def _ready_by_id(queue: Queue, ids: list[int], after: tuple[int, int] | None) -> list[Message]:
     """Look up the ready messages with these ids, except plain ones, and return them in the order of
     delivery. If `after` is a (priority, place), return only those that come after it."""
-    # The priority is negated, so that the highest sorts first.
+    # `indexed` looks a message up by id. It returns a Message only if the message is ready and not
+    # plain, or is behind, which does not count as ready. The priority is negated, so that the
+    # highest sorts first.
     ordered = sorted(
         (-entry.priority, entry.place, entry)
         for entry in map(queue.indexed, ids)

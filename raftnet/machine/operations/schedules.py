@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
 
 _LENGTH_PREFIX_BYTES = 4  # before a command
+_Key = Cursor  # (queue, name)
 
 
 class Schedules:
@@ -46,11 +47,11 @@ class Schedules:
 
     def __init__(self, executor: "Executor") -> None:
         self._executor = executor
-        self.by_key: dict[Cursor, Schedule] = {}  # by (queue, name)
+        self.by_key: dict[_Key, Schedule] = {}  # by (queue, name)
         self.keys = SortedSet()
         self.by_next = Deadlines()  # of (next_s, version, key); unplanned ones come first
 
-    def set(self, key: Cursor, schedule: Schedule | None) -> None:
+    def set(self, key: _Key, schedule: Schedule | None) -> None:
         """Add, replace or, with None, remove a schedule."""
         before = self.by_key.get(key)
         if before is not None:
@@ -82,7 +83,7 @@ class Schedules:
             return LIMIT, exceeded_limit
         return OK, (self._schedule, (schedule.queue, schedule.name), schedule)
 
-    def _schedule(self, key: Cursor, wanted: Schedule) -> Result:
+    def _schedule(self, key: _Key, wanted: Schedule) -> Result:
         """Perform a SCHEDULE: add or replace a schedule, or delete it if `wanted` has no rule.
         Returns EMPTY if nothing changes."""
         executor = self._executor
@@ -91,7 +92,7 @@ class Schedules:
             if not wanted.rule:
                 return EMPTY, b""
             if len(self.by_key) >= executor.config.schedules_max:
-                return executor.text(LIMIT, b"schedules_max")
+                return executor.text(LIMIT, b"schedules_max")  # a refusal with this text
         elif before._replace(version=0, last_s=0, next_s=0, offset_s=0) == wanted:
             return EMPTY, b""  # only the fields that the machine maintains differ
         last_s = before.last_s if before else 0
@@ -102,7 +103,8 @@ class Schedules:
             and executor.state_version >= STEADY_SINCE
         ):
             # The timing is unchanged, so keep the version and the next tick. A TICK that the leader
-            # has already proposed then remains valid.
+            # has already proposed then remains valid. Releases before the state version
+            # STEADY_SINCE do not do this, and all nodes must apply the same rule.
             after = after._replace(
                 version=before.version, next_s=before.next_s, offset_s=before.offset_s
             )
@@ -130,7 +132,7 @@ class Schedules:
         keys = SortedSet()
         keys.add(schedules.decode_schedule_get(command))
 
-        def encode_row(key: Cursor) -> bytes:
+        def encode_row(key: _Key) -> bytes:
             if key not in self.by_key:
                 return b""
             return schedules.encode_row(self.by_key[key])

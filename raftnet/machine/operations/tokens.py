@@ -101,12 +101,14 @@ class TokenOperations:
         use."""
         return FORBIDDEN, b""
 
-    def _refuse_unless_alone(self) -> Result | None:
-        """Return a refusal unless the command is the only one in its request, or else None."""
+    def _refuse_unless_only_command(self) -> Result | None:
+        """Return a refusal, or None if the command is the only one in its request. A change of
+        tokens must be the only one, and must not be in a transaction."""
         executor = self._executor
-        if executor.journal is not None:  # in a transaction
+        if executor.journal is not None:  # a transaction treats this as an unknown operation
             return UNKNOWN, b""
         if not executor.is_alone:
+            # `text` builds a refusal. Its text states the rule that was broken.
             return executor.text(LIMIT, b"a change of tokens is alone in its request")
         return None
 
@@ -115,7 +117,7 @@ class TokenOperations:
         executor = self._executor
         table = executor.tokens
         role, prefix, expires_ms, random = arguments
-        if refusal := self._refuse_unless_alone():
+        if refusal := self._refuse_unless_only_command():
             return refusal
         if name in table.by_name:
             return executor.text(IN_USE, b"a token has this name: revoke it, or choose another")
@@ -131,7 +133,7 @@ class TokenOperations:
     def _delete(self, name: str, _: None) -> Result:
         """Revoke a token. Returns EMPTY if no token has this name."""
         table = self._executor.tokens
-        if refusal := self._refuse_unless_alone():
+        if refusal := self._refuse_unless_only_command():
             return refusal
         if name not in table.by_name:
             return EMPTY, b""
@@ -141,15 +143,16 @@ class TokenOperations:
     def _copy(self, serial: int, changes: tuple[set[int], list[TokenRow]]) -> Result:
         """Perform a TOKEN_COPY, which updates a shard's copy of the store's tokens.
 
-        `changes` is (ids of revoked tokens, rows to add), and `serial` is the serial number that
-        the table has afterwards. A row is added only if its serial number is new here, so a revoked
-        token never returns.
+        `changes` is (ids of revoked tokens, rows to add). A row is added only if its serial number
+        is new here, so a revoked token never returns. If all rows fit, the table's serial number is
+        then raised to at least `serial`.
         """
         executor = self._executor
         table = executor.tokens
-        if refusal := self._refuse_unless_alone():
+        if refusal := self._refuse_unless_only_command():
             return refusal
         if not executor.shards.number:  # the cluster is not sharded
+            # `text` builds a refusal. LIMIT is the general status for a broken rule.
             return executor.text(LIMIT, b"only a shard takes copies of tokens")
         revoked_ids, rows = changes
         revoked_names = [row.name for row in table.by_name.values() if row.id in revoked_ids]

@@ -81,39 +81,44 @@ class Topics:
         """Perform a SUBSCRIBE. `change` is (queue name, True to subscribe or False to unsubscribe).
         Returns EMPTY if nothing changes."""
         executor = self._executor
-        name, subscribed = change
-        queue = executor.queues.make(topic)
+        subscriber, subscribed = change
+        topic_queue = executor.queues.make(topic)
         executor.touched(topic)  # so that the Queue is dropped again if it stays unused
-        if (name in queue.subscribers) == subscribed:
+        if (subscriber in topic_queue.subscribers) == subscribed:
             return EMPTY, b""
         if subscribed:
-            stops_being_a_queue = not queue.subscribers and name != topic
-            if stops_being_a_queue and (queue.held() or queue.waiters):
+            # With its first subscriber, a queue becomes a topic. It then gets no more messages,
+            # unless it subscribes to itself.
+            stops_being_a_queue = not topic_queue.subscribers and subscriber != topic
+            if stops_being_a_queue and (topic_queue.held() or topic_queue.waiters):
                 return executor.text(
                     IN_USE,
                     b"the topic's name is a queue with messages or "
                     b"waiting consumers, which would get no more messages",
                 )
-            if len(queue.subscribers) >= executor.config.subscribers_max:
+            if len(topic_queue.subscribers) >= executor.config.subscribers_max:
                 return executor.text(LIMIT, b"subscribers_max")
-            if len(self.by_topic) >= executor.config.subscriptions_max:
+            subscription_count = len(self.by_topic)
+            if subscription_count >= executor.config.subscriptions_max:
                 return executor.text(LIMIT, b"subscriptions_max")
-        self.set(topic, name, subscribed)
+        self.set(topic, subscriber, subscribed)
         if executor.journal is not None:
-            executor.journal.append((self.set, topic, name, not subscribed))
+            executor.journal.append((self.set, topic, subscriber, not subscribed))
         return OK, b""
 
     @handles(Operation.SUBSCRIPTIONS)
     def _prepare_list(self, command: bytes) -> Prepared:
-        prefix, by_queue, after, limit = topics.decode_subscriptions(command)
+        prefix, sort_by_queue, after, limit = topics.decode_subscriptions(command)
 
         def encode_row(pair: Cursor) -> bytes:
-            # Both names must have the prefix, and `prepare_page` checks only the first.
-            if not pair[1].startswith(prefix):
-                return b""
+            # The pair is (topic, queue) or (queue, topic). A subscription is listed only if both
+            # names have the prefix, and `prepare_page` checks only the first.
+            _, second_name = pair
+            if not second_name.startswith(prefix):
+                return b""  # skip it
             return encode_pair(pair)
 
-        pairs = self.by_queue if by_queue else self.by_topic
+        pairs = self.by_queue if sort_by_queue else self.by_topic
         return prepare_page(self._executor, pairs, prefix, after, limit, encode_row)
 
     def publish(
@@ -123,24 +128,26 @@ class Topics:
         executor = self._executor
         copies = len(messages) * len(topic.subscribers)
         if copies > executor.copies:  # the number that this request may still make
-            return executor.text(LIMIT, b"copies_per_request_max")
+            return executor.text(LIMIT, b"copies_per_request_max")  # a refusal with this text
         executor.copies -= copies
+        # For each subscriber, the objects to store for the messages: shared, copied or paged.
         bodies = self._bodies(name, messages, options)
         queues = [
             (subscriber, executor.queues.make(subscriber)) for subscriber in topic.subscribers
         ]
         for subscriber in topic.subscribers:
-            executor.touched(subscriber)
+            executor.touched(subscriber)  # marks it as changed, so that its waiters are served
         # If one copy is refused, the others must be undone, which needs a journal. A running
         # transaction has one already. And only a queue with a maximum size can refuse a copy, so
         # most topics need none.
-        if executor.journal is not None or not any(
+        needs_own_journal = executor.journal is None and any(
             queue.settings.has_maximum for _, queue in queues if queue.settings is not None
-        ):
+        )
+        if not needs_own_journal:
             return self._copy(queues, messages, bodies, options)
-        counters = transactions.begin(executor)
-        outcome = self._copy(queues, messages, bodies, options, is_alone=True)
-        transactions.end(executor, counters, undo=not isinstance(outcome, int))
+        saved_counters = transactions.begin(executor)  # the next id and delivery, for an undo
+        outcome = self._copy(queues, messages, bodies, options, has_own_journal=True)
+        transactions.end(executor, saved_counters, undo=not isinstance(outcome, int))
         return outcome
 
     def _copy(
@@ -149,38 +156,43 @@ class Topics:
         messages: list[bytes],
         bodies: Iterator[list[Body]],
         options: Options,
-        is_alone: bool = False,
+        has_own_journal: bool = False,
     ) -> Result | int:
         """Add the messages to each of the (name, queue) pairs. Returns the first id, or the first
         refusal, after which the caller must undo the earlier copies.
 
-        `bodies` yields the bodies for each queue in turn. `is_alone` says that the journal was
-        started only for these copies, and not by a client's transaction.
+        `messages` is used only to check the sizes. `bodies` yields, for each queue in turn, the
+        objects to store for those messages. `has_own_journal` says that the journal was started
+        only for these copies. A full queue may then evict more messages than in a client's
+        transaction.
         """
         executor = self._executor
         enqueues = executor.enqueues
         first_id = 0
         for name, queue in queues:
-            if queue.settings is not None:
-                refusal = enqueues.make_room(name, queue, messages, options, is_alone)
+            if queue.settings is not None:  # only its settings can give a queue a maximum size
+                refusal = enqueues.make_room(name, queue, messages, options, has_own_journal)
                 if refusal is not None:
-                    status, maximum = refusal  # for FULL, the text names the maximum
+                    status, refusal_text = refusal  # for FULL, the name of a setting
                     if status == FULL:
-                        return executor.text(FULL, b"%b of subscriber %b" % (maximum, name))
+                        return executor.text(FULL, b"%b of subscriber %b" % (refusal_text, name))
                     return refusal
             first_id = first_id or executor.next_message_id
             enqueues.add(name, queue, next(bodies), options)
         return first_id
 
-    def _bodies(self, name: bytes, messages: list[bytes], options: Options) -> Iterator[list[Body]]:
+    def _bodies(
+        self, topic_name: bytes, messages: list[bytes], options: Options
+    ) -> Iterator[list[Body]]:
         """Return an endless iterator with one list of bodies for each subscriber. Large bodies are
         the same objects in every list, and small ones are separate copies."""
         largest = max(map(len, messages))
+        # `pages_size` returns whether a body of this size would be paged.
         if largest < SHARED_BYTES_MIN and not self._executor.pager.pages_size(largest):
             # All are small and stay in memory. marshal copies them faster than a loop does, and its
             # format version 2 does not share objects.
             return map(marshal.loads, repeat(marshal.dumps(messages, 2)))
-        bodies = self._executor.enqueues.bodies_of(name, messages, options)
+        bodies = self._executor.enqueues.bodies_of(topic_name, messages, options)
         if min(map(len, messages)) >= SHARED_BYTES_MIN:
             return repeat(bodies)
         return map(_separate_small, repeat(messages), repeat(bodies))
