@@ -42,11 +42,13 @@ class Page:
         self.load = load  # reads `data` back from the page files
         self.extent: Any = None  # its place in the page files, once it is written
         self.following: ReferenceType[Page] | None = None  # the next page of the same queue
-        self.is_prefetched = self.was_loaded = False
+        self.is_prefetched = False  # the system was asked to read it ahead into its cache
+        self.was_loaded = False  # `load` has read it back at least once
         self.is_lost = False  # its bodies read as placeholders (../losses.py)
         # If set, this reads one body, by its number, without loading the whole page.
         self.read_body: Callable[[Page, int], bytes] | None = None
-        self.freed: deque[int] | None = None  # the page appends its size here when it is freed
+        # The pager's list of the sizes of freed pages. `__del__` adds this page's size.
+        self.freed: deque[int] | None = None
 
     def __del__(self) -> None:
         """Report the page's size to the pager, which counts the bytes of the live pages."""

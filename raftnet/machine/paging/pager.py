@@ -35,7 +35,7 @@ _SHARED_PAGE = b""  # the key of the page that all other queues share if too man
 _MOVED = (b"",)  # the key for bodies that were moved out of sparse pages
 _SMALL_PAGE_DIVISOR = 9  # not 8: with its last body, a page should still fit into 16 KiB
 _RECENT_WRITES = 4  # full pages wait until newer ones would fill this many writes
-_CACHED_PER_QUEUE = 10  # pages; each priority is read at its own place
+_CACHED_PAGES_PER_QUEUE = 10  # each priority is read at its own place
 _NEVER_BYTES = 1 << 62
 
 Key = bytes | tuple[bytes]
@@ -47,10 +47,10 @@ class Pager:
 
     __slots__ = (
         "_closed_bytes",
+        "_closed_bytes_at_last_idle",
         "_config",
         "_filled",
         "_freed",
-        "_idle_bytes",
         "_live_bytes",
         "_must_write",
         "_open",
@@ -76,43 +76,50 @@ class Pager:
             self.store = PageStore(self._config, files)
         self.is_paging = False  # whether callers should pass new bodies to `page_out`
         self.has_pages = False  # False: every body is bytes
-        self.losses: Any = None  # a Losses, in a replay that may meet lost pages
+        # Set only while a damaged node is recovered: the object that supplies placeholders for the
+        # bodies of unreadable pages (../losses.py).
+        self.losses: Any = None
         # Callers subtract the size of their input, and call `check` when this falls below 0.
         self.unchecked_bytes_left = _NEVER_BYTES if files is None else self._config.check_bytes
         self._open: dict[Key, Page] = {}
         self._open_bytes = 0  # added since all open pages were last closed
-        self._filled: set[Key] = set()  # the queues that have filled a page since then
+        self._filled: set[Key] = set()  # the keys whose page became full since then
         self._closed_bytes = 0  # the total size of all pages that were closed so far
-        self._idle_bytes = 0  # the value of `_closed_bytes` at the last `write_idle`
-        # The closed pages that the store does not have yet, each with `_closed_bytes` before it.
+        self._closed_bytes_at_last_idle = 0  # `_closed_bytes` at the last `write_idle`
+        # The closed pages that the store does not have yet. Each item is (page, the value of
+        # `_closed_bytes` just before that page was closed).
         self._recent: deque[tuple[ReferenceType[Page], int]] = deque()
-        self._live_bytes = 0  # the size of the closed pages, before `_freed` is subtracted
+        # The size of the closed pages that still exist. A freed page counts until the next `check`.
+        self._live_bytes = 0
         self._freed: deque[int] = deque()  # the sizes of freed pages; any thread may append
 
     def expect(self, queues: Collection[object], size: int) -> None:
         """Prepare for `size` bytes of messages that will be added at once: decide now whether to
-        page them, as if the queues held them already. The next `check` is postponed until after
-        them."""
-        if self.store is not None:
-            self.check(queues, size)
+        page them, as if the queues held them already."""
+        if self.store is not None:  # there are page files
+            self.check(queues, size)  # turns paging on or off
+            # This counts down to the next `check`. Keep the new messages from using it up.
             self.unchecked_bytes_left += size
 
     def check(self, queues: Collection[object], coming_bytes: int = 0) -> bool:
-        """Start or stop paging, depending on the bytes that the queues hold plus `coming_bytes`.
+        """Start or stop paging, depending on the bytes that the queues hold. `coming_bytes` is the
+        size of messages that are about to be added, and counts as held.
 
         This also resizes the read cache, and starts pending writes. Returns True if the pages take
         more than twice the bytes that the queues hold, plus a share, and so should be compacted.
         """
         assert self.store is not None
         config = self._config
-        # The bytes of input until the next check. A check visits every queue, so with many queues
-        # it runs less often.
+        # The next check is due after this many bytes of requests. A check visits every queue, so
+        # with many queues it runs less often.
         self.unchecked_bytes_left = config.check_bytes + _BYTES_PER_QUEUE * len(queues)
+        # Cache some pages for each queue and for one more queue, but at most one share.
         self.store.cache_bytes = min(
-            config.share_bytes, _CACHED_PER_QUEUE * config.page_bytes * (len(queues) + 1)
+            config.share_bytes, _CACHED_PAGES_PER_QUEUE * config.page_bytes * (len(queues) + 1)
         )
         held_bytes = sum(map(attrgetter("size_bytes"), queues))  # ready messages
         held_bytes += sum(map(attrgetter("away_bytes"), queues))  # all other messages
+        # Unpaged bodies may take `unpaged_bytes`, but never more than their share of the memory.
         self.is_paging = held_bytes + coming_bytes > min(config.unpaged_bytes, config.share_bytes)
         if self.is_paging:
             self.has_pages = True
@@ -129,8 +136,9 @@ class Pager:
         """Write the pages that were already closed at the previous call of this method. The node
         calls it periodically, so that pages do not wait for ever when no newer ones are filled."""
         assert self.store is not None
-        self._write_before(self._idle_bytes)
-        self._idle_bytes = self._closed_bytes
+        # `_closed_bytes` only grows, so its earlier value marks a point in time.
+        self._write_before(self._closed_bytes_at_last_idle)
+        self._closed_bytes_at_last_idle = self._closed_bytes
         self.store.flush()
 
     def adopt(self, page: Page) -> None:
@@ -146,13 +154,14 @@ class Pager:
             self.store.flush()
 
     def page_out(self, name: Key, body: bytes) -> Body:
-        """Append a new body to the open page of the queue `name`, and return its PagedBody. A body
+        """Append a new body to the open page with the key `name`, and return its PagedBody. A body
         that is too small for paging is returned unchanged."""
         size = len(body)
         if size < self._config.body_bytes_min:
             return body
         page = self._open.get(name)
         if page is None:
+            # If too many pages are open, this returns a page that many queues share, and its key.
             name, page = self._open_page(name)
         assert isinstance(page.data, bytearray)
         page.data += body
@@ -164,9 +173,10 @@ class Pager:
     def page_out_all(self, name: Key, bodies: Sequence[bytes]) -> list[Body]:
         """Call `page_out` for each body, but faster."""
         sizes = list(map(len, bodies))
+        # `pages_size` returns whether a body of that size is paged. Here, all bodies are.
         if len(sizes) > 1 and self.pages_size(min(sizes)):
             return self.page_out_joined(name, memoryview(b"".join(bodies)), sizes)
-        if sizes and self.pages_size(max(sizes)):
+        if sizes and self.pages_size(max(sizes)):  # some are paged
             return [self.page_out(name, body) for body in bodies]
         return list(bodies)
 
@@ -176,32 +186,37 @@ class Pager:
 
     def page_out_joined(self, name: Key, data: memoryview, sizes: Sequence[int]) -> list[Body]:
         """Page the bodies that lie one after another in `data`, and return their PagedBodies.
-        `pages_size` must be true for each of their `sizes`."""
+
+        `sizes` has their sizes, and each must be large enough for paging. `name` is the key of the
+        open page to append to.
+        """
         largest = max(sizes)
         paged: list[Body] = []
-        while (first := len(paged)) < len(sizes):  # each pass adds bodies to one page
-            key, page = self._open_page(name)
+        while (done_count := len(paged)) < len(sizes):  # each pass adds bodies to one page
+            key, page = self._open_page(name)  # may be a page that many queues share, with its key
             assert isinstance(page.data, bytearray)
-            first_number = len(page.ends) - 1
+            bodies_in_page = len(page.ends) - 1
             old_end = page.ends.pop()  # the page's size; `accumulate` below puts it back
             # Estimate how many bodies fit, as if each had the largest size. Add one, because the
             # last body may go beyond the size at which a page is full.
             fitting = (self._page_bytes(key) - old_end) // largest + 1
-            count = min(_BODIES_MAX - first_number, fitting)
-            page.ends.extend(accumulate(sizes[first : first + count], initial=old_end))
+            count = min(_BODIES_MAX - bodies_in_page, fitting)
+            page.ends.extend(accumulate(sizes[done_count : done_count + count], initial=old_end))
             added_bytes = page.ends[-1] - old_end
             page.data += data[:added_bytes]
             data = data[added_bytes:]
-            paged += map(PagedBody, repeat(page), range(first_number, len(page.ends) - 1))
+            paged += map(PagedBody, repeat(page), range(bodies_in_page, len(page.ends) - 1))
             self._count_added(key, page, added_bytes)
         return paged
 
     def page_again(self, name: bytes, body: Body) -> Body:
-        """Return a copy of a body that will stay much longer than the others in its page, such as a
-        dead letter's. Otherwise this one body would keep the whole page from being freed.
+        """Copy a body out of its page, and return the copy. Use this for a message that will stay
+        in a queue much longer than the others of its page, such as a dead letter. Otherwise that
+        one message would keep the whole page from being freed.
 
         The copy goes into the open page of the queue `name`, or into memory if paging is off. A
-        body that fills more than half of its page, or whose page is lost, is returned unchanged.
+        body is returned unchanged if it fills more than half of its page, or if disk damage has
+        made the page unreadable (`is_lost`).
         """
         if isinstance(body, PagedBody):
             fills_most_of_page = 2 * len(body) > body.page.ends[-1]
@@ -231,44 +246,49 @@ class Pager:
         assert isinstance(copy, PagedBody)
         body.page, body.number = copy.page, copy.number
 
-    def _page_bytes(self, name: Key) -> int:
-        """Return the size at which the open page with this key is full. Pages whose key is a
-        queue's name are large. Those with a tuple or with b"", the key that many queues share, are
-        small."""
-        if name and isinstance(name, bytes):
+    def _page_bytes(self, key: Key) -> int:
+        """Return the size at which the open page with this key is full."""
+        if key and isinstance(key, bytes):  # a queue's name
             return self._config.page_bytes
+        # A tuple is the key of a small page. So is b"", the key of the page that all further queues
+        # share when too many pages are open.
         return self._config.page_bytes // _SMALL_PAGE_DIVISOR
 
-    def _open_page(self, name: Key) -> tuple[Key, Page]:
-        """Return (key, open page) for the next body with the key `name`. If too many pages are open
-        already, a new queue gets the key and the page that all further queues share."""
-        assert self.store is not None
-        if name not in self._open and len(self._open) >= self._config.open_pages_max:
-            name = _SHARED_PAGE
-        if name not in self._open:
-            self._open[name] = Page(self.store.load)
-        return name, self._open[name]
+    def _open_page(self, key: Key) -> tuple[Key, Page]:
+        """Return the open page for a key, as (key, page), and create the page if necessary.
 
-    def _count_added(self, name: Key, page: Page, size: int) -> None:
-        """Count `size` bytes that were added to an open page. Close the page if it is full, and
-        close all open pages if they may have used up their share of the memory."""
+        If too many pages are open already, return instead the page that all further queues share,
+        with the key of that page.
+        """
+        assert self.store is not None
+        if key not in self._open and len(self._open) >= self._config.open_pages_max:
+            key = _SHARED_PAGE
+        if key not in self._open:
+            self._open[key] = Page(load=self.store.load)  # `load` will read it back from disk
+        return key, self._open[key]
+
+    def _count_added(self, key: Key, page: Page, size: int) -> None:
+        """Count `size` bytes that were added to the open page with this key. Close the page if it
+        is full. Close all open pages if more than a share of the memory was added since that was
+        last done."""
         self._open_bytes += size
-        if page.ends[-1] >= self._page_bytes(name) or len(page.ends) > _BODIES_MAX:
-            self._filled.add(name)
-            self._close(name)
+        if page.ends[-1] >= self._page_bytes(key) or len(page.ends) > _BODIES_MAX:
+            self._filled.add(key)  # so that `_close_all` keeps the empty page that follows
+            self._close(key)
         if self._open_bytes > self._config.share_bytes:
             self._close_all()
 
-    def _close(self, name: Key) -> None:
-        """Close the queue's open page, and open the next one."""
+    def _close(self, key: Key) -> None:
+        """Close the open page with this key, and open the next one."""
         assert self.store is not None
-        page = self._open[name]
-        self._open[name] = following = Page(self.store.load)
+        page = self._open[key]
+        self._open[key] = following = Page(load=self.store.load)
         page.following = ref(following)  # for reading ahead
-        self.adopt(page)
+        self.adopt(page)  # adds its size to that of the live pages
         self._recent.append((ref(page), self._closed_bytes))
         self._closed_bytes += page.ends[-1]
-        # The newest pages stay in memory, because their messages may be consumed soon.
+        # The newest pages stay in memory, because their messages may be consumed soon. Keep enough
+        # for a few writes to disk, each of `write_bytes`, but no more than half a share.
         recent_bytes = min(_RECENT_WRITES * self._config.write_bytes, self._config.share_bytes // 2)
         self._write_before(self._closed_bytes - recent_bytes)
 
@@ -285,12 +305,13 @@ class Pager:
 
     def _close_all(self) -> None:
         """Close all open pages that have data, and drop the empty ones of idle queues."""
-        for name, page in list(self._open.items()):
+        for key, page in list(self._open.items()):
             if page.data:
-                self._close(name)
-            elif name not in self._filled:
-                # Only a queue that has filled a page since the last call keeps its empty page. The
-                # full page links to it, and reading ahead would stop there without that link.
-                del self._open[name]
+                self._close(key)
+            elif key not in self._filled:
+                # Drop the empty page, as no page with this key became full since the last call. A
+                # busy queue keeps its empty page: prefetching follows the links from each page to
+                # the next, and dropping the page would break that chain.
+                del self._open[key]
         self._filled.clear()
         self._open_bytes = 0

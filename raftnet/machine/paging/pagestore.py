@@ -58,22 +58,26 @@ class PageStore:
 
     def __init__(self, config: PagingConfig, files: Files) -> None:
         self.failure: StorageError | None = None  # the error of the last write, if it failed
-        self.cache_bytes = config.share_bytes  # for pages that were read back
+        # The limit on the total size of the pages that were read back. It starts at their full
+        # share of the memory budget.
+        self.cache_bytes = config.share_bytes
         self._config = config
         self._files = files
         self._unwritten: deque[tuple[ReferenceType[Page], int]] = deque()  # with their sizes
         self._added_bytes = 0  # the total size of all pages that were added
-        self._flushed_bytes = 0  # the value of `_added_bytes` at the last flush
+        # The value of `_added_bytes` when the background was last asked to write.
+        self._submitted_bytes = 0
         self._written_bytes = 0  # the total size of the pages that have left `_unwritten`
         self._cached: deque[tuple[ReferenceType[Page], int]] = deque()  # read back, in order
-        self._cached_bytes = 0
+        self._cached_bytes = 0  # their total size
 
     def add(self, page: Page) -> None:
-        """Queue a page that gets no more bodies for writing. Blocks if the disk is too far
+        """Add a finished page to those that wait to be written. Blocks if the disk is too far
         behind."""
         self._unwritten.append((ref(page), page.ends[-1]))
         self._added_bytes += page.ends[-1]
-        if self._added_bytes - self._flushed_bytes >= self._config.write_bytes:
+        # Start a write in the background once `write_bytes` bytes of new pages have collected.
+        if self._added_bytes - self._submitted_bytes >= self._config.write_bytes:
             self.flush()
             unwritten_bytes = self._added_bytes - self._written_bytes
             # `share_bytes` is the memory budget for pages that wait to be written.
@@ -83,7 +87,7 @@ class PageStore:
     def flush(self) -> None:
         """Start to write the pages that are still in memory, also after a failed write."""
         if self._unwritten:
-            self._flushed_bytes = self._added_bytes
+            self._submitted_bytes = self._added_bytes
             self._files.run(self._write)
 
     def _write(self) -> None:
