@@ -20,34 +20,37 @@ def follow(machine: MachineState, number: int, given: ShardMap, resumes: bool) -
 
     An unsharded cluster becomes that shard. With `resumes`, a shard that was restored from a backup
     accepts the given owners of all slots, discards the slots that it no longer owns, and starts to
-    serve again.
+    serve again. An invalid MAP is refused with LIMIT, the general status for a broken rule.
     """
-    table = machine.shards
-    if not table.number:
+    this_shard = machine.shards
+    if not this_shard.number:
         return _join(machine, number, given)
-    if (number, given.store_id) != (table.number, table.map.store_id):
+    if (number, given.store_id) != (this_shard.number, this_shard.map.store_id):
         return LIMIT, OTHER_SHARD
-    if given.version > table.map.version and len(given.shards) < len(table.map.shards):
+    if given.version > this_shard.map.version and len(given.shards) < len(this_shard.map.shards):
         return LIMIT, b"the list of shards cannot become shorter"
-    if table.lost(machine.state_version) - given.lost:  # a difference of two sets
+    # Refuse a map that misses a shard which is known here to be lost. (Old state versions do not
+    # know lost shards, so for them `lost` returns an empty set.)
+    if this_shard.lost(machine.state_version) - given.lost:
         return LIMIT, b"a shard was given up since this map was read: run the command again"
-    merged = table.map.merged(given, number)
-    if resumes and table.is_restored:
+    merged = this_shard.map.merged(given, number)
+    if resumes and this_shard.is_restored:
         if max(given.owners) > len(merged.shards):
             return LIMIT, b"the owner of a slot is not in the list of shards"
         merged = merged._replace(owners=given.owners, epochs=given.epochs)
-        gone_slots = table.owned & ~merged.slots_of(number)
+        gone_slots = this_shard.owned & ~merged.slots_of(number)
         if gone_slots:
             _discard(machine, gone_slots)
             transfer.cut_links(machine, gone_slots)  # subscriptions and dead-letter settings
-        table.is_restored = False
-    table.set_map(number, merged)
-    # Drop the partly received parcels that can no longer be installed.
-    lost_shards = table.lost(machine.state_version)
-    table.incoming = {
+        this_shard.is_restored = False
+    this_shard.set_map(number, merged)
+    # Keep only the partly received parcels that can still be installed. A parcel's label lists its
+    # slots and their epochs. `is_new` checks that those slots have not arrived or moved on since.
+    lost_shards = this_shard.lost(machine.state_version)
+    this_shard.incoming = {
         source: parcel
-        for source, parcel in table.incoming.items()
-        if table.is_new(parcel.label) and source not in lost_shards
+        for source, parcel in this_shard.incoming.items()
+        if this_shard.is_new(parcel.label) and source not in lost_shards
     }
     return OK, b""
 
@@ -56,23 +59,27 @@ def _join(machine: MachineState, number: int, given: ShardMap) -> Result:
     """Make an unsharded cluster the shard `number`. Shard 1 keeps its data and owns every slot. Any
     other shard must be empty, and starts without slots."""
     executor = machine.executor
-    table = machine.shards
-    # In a store's first map, shard 1 owns every slot.
+    this_shard = machine.shards
+    # Start from a store's first map, in which shard 1 owns every slot. Merging `given` into it
+    # below adds the moves since then, but never gives this shard a slot or takes one away.
     first_map = given._replace(owners=b"\1" * SLOTS, epochs=(0,) * SLOTS)
     if number > 1:
         if holds_names(executor):
             return IN_USE, b"the cluster holds queues, keys or schedules"
-        _discard(machine, table.owned)  # only client sessions that belong to slots are left
+        # The cluster is empty, but may still have client sessions that belong to slots.
+        _discard(machine, this_shard.owned)
         executor.tokens.clear()
-        # A shard's number is part of its watch indexes, so no watch may resume from before.
-        table.received_index = executor.index
-    table.set_map(number, first_map.merged(given, number))
-    table.since_ms = machine.time_ms
+        # A client resumes a watch from the index of the last change that it saw. Those indexes
+        # include the shard's number, so the earlier ones are now invalid. Setting this field makes
+        # the node forget the earlier changes, as it does when slots arrive.
+        this_shard.received_index = executor.index
+    this_shard.set_map(number, first_map.merged(given, number))
+    this_shard.since_ms = machine.time_ms  # when the cluster became a shard
     return OK, b""
 
 
 def _discard(machine: MachineState, slots: int) -> None:
     """Delete everything that the machine has in these slots."""
     contents = Survey(machine, slots).contents(slots)
-    transfer.release(machine, contents)  # ends waiting requests, and references to leases
+    transfer.release(machine, contents)  # cancels waits, and expands stored lease replies
     transfer.remove(machine, contents)

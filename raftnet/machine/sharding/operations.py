@@ -59,11 +59,16 @@ class ShardOperations:
         return OK, (self._sizes, moves.decode_sizes(command), None)
 
     def _sizes(self, slots: int, _: None) -> Result:
-        """Perform a SIZES: return the size and memory of each of these slots that the shard owns,
-        and how many more items the shard may hold."""
+        """Perform a SIZES, which reports what a move of these slots would need.
+
+        The result has `slot_loads`: the bytes that each slot would take in a parcel and in memory.
+        Slots that this shard does not own are left out. It also has `totals_left`: how many more
+        keys, schedules and so on this shard may hold.
+        """
         machine = self._machine
         executor = machine.executor
-        if not executor.listings:  # a request may make only a limited number of listings
+        # This counts as a listing, and `listings` is the number that the request may still make.
+        if not executor.listings:
             return REPLY_FULL, b""
         executor.listings -= 1
         slots &= machine.shards.owned
@@ -71,8 +76,9 @@ class ShardOperations:
         slot_loads = []
         if slots:
             slot_loads = Survey(machine, slots).slot_loads()
-        # The free memory and disk space are not replicated, so the node fills in the Room later.
-        payload = moves.encode_sizes_result(moves.Sizes(moves.Room(), totals_left, slot_loads))
+        free_memory_and_disk = moves.Room()  # not replicated, so the node fills this in later
+        sizes = moves.Sizes(free_memory_and_disk, totals_left, slot_loads)
+        payload = moves.encode_sizes_result(sizes)
         if len(payload) > executor.room:  # the bytes that are left in the reply
             return REPLY_FULL, b""
         executor.room -= len(payload)
@@ -84,11 +90,14 @@ class ShardOperations:
         executor = machine.executor
         if executor.journal is not None:  # in a transaction
             return UNKNOWN, b""
+        # `is_alone` is False if the request has other commands, or its session belongs to a slot.
         if not executor.is_alone:
+            # `text` builds a refusal. Its text states the rule that was broken.
             return executor.text(
                 LIMIT, b"a change of shards is alone in its request, and not in a slot session"
             )
-        # A shard that was restored from a backup accepts only MAP and TAKE_OVER until it is synced.
+        # A shard that was restored from a backup accepts only MAP (`maps.follow`) and TAKE_OVER
+        # until it is synced.
         if machine.shards.is_restored and execute not in (maps.follow, takeover.take_over):
             return LIMIT, RESTORED_TEXT.encode()
         return execute(machine, *arguments)

@@ -45,19 +45,21 @@ def pack(machine: MachineState, slots: int, target: int, count: int, limit: int)
     are packed or none. The result has the packed slots, the parcel's size, and the obstacles that
     kept slots from moving.
     """
-    table = machine.shards
-    all_shards = table.map.shards
+    this_shard = machine.shards
+    all_shards = this_shard.map.shards
     if (
         not 1 <= target <= len(all_shards)
-        or target == table.number
+        or target == this_shard.number
         or all_shards[target - 1].is_removed
     ):
+        # LIMIT is the general status for a broken rule.
         return LIMIT, b"the target is not another shard of this store"
-    if table.parcel is not None:  # the previous parcel has not been dropped yet
+    if this_shard.parcel is not None:  # the previous parcel has not been dropped yet
         return OK, moves.encode_packed(Packed(0, 0, [Obstacle(Reason.PARCEL)]))
-    slots &= table.owned
-    if any(table.map.epochs[slot] == EPOCH_MAX for slot in shards.slots_in(slots)):
+    slots &= this_shard.owned
+    if any(this_shard.map.epochs[slot] == EPOCH_MAX for slot in shards.slots_in(slots)):
         return LIMIT, b"the epochs of a slot are used up"
+    # Find out what these slots hold, how large they are, and what keeps them from moving.
     survey = Survey(machine, slots)
     if count:
         slots, obstacles = survey.pick(count, limit)
@@ -74,9 +76,11 @@ def pack(machine: MachineState, slots: int, target: int, count: int, limit: int)
 def _make_parcel(machine: MachineState, contents: Contents, target: int) -> int:
     """Move the contents out of the machine into its outgoing parcel, and make the target the owner
     of their slots. Returns the parcel's size."""
-    table = machine.shards
+    this_shard = machine.shards
     index = machine.executor.index
-    transfer.release(machine, contents)  # ends waiting requests, and references to leases
+    # Cancel the waiting requests, and expand the stored replies that would be separated from their
+    # leases.
+    transfer.release(machine, contents)
     with _scratch(machine) as scratch:
         scratch.applied_index = scratch.executor.index = index
         scratch.time_ms = machine.time_ms
@@ -84,16 +88,16 @@ def _make_parcel(machine: MachineState, contents: Contents, target: int) -> int:
         transfer.copy(machine, scratch, contents)
         transfer.remove(machine, contents)
         losses = machine.executor.pager.losses
-        if losses is not None:  # this is a replay with damaged pages; leave their messages out
-            losses.pack(scratch, contents.slots)
+        if losses is not None:  # the log is being replayed to recover from disk damage
+            losses.pack(scratch, contents.slots)  # removes the messages whose bodies are lost
         chunks = list(_chunks(encode_state(scratch, is_parcel=True)))
     new_epochs = tuple(
-        (slot, table.map.epochs[slot] + 1) for slot in shards.slots_in(contents.slots)
+        (slot, this_shard.map.epochs[slot] + 1) for slot in shards.slots_in(contents.slots)
     )
-    table.parcel = Parcel(
+    this_shard.parcel = Parcel(
         Label(
-            table.map.store_id,
-            table.number,
+            this_shard.map.store_id,
+            this_shard.number,
             target,
             index,
             machine.time_ms,
@@ -103,10 +107,11 @@ def _make_parcel(machine: MachineState, contents: Contents, target: int) -> int:
         ),
         chunks,
     )
-    table.set_map(
-        table.number, table.map.with_rows((slot, target, epoch) for slot, epoch in new_epochs)
+    this_shard.set_map(
+        this_shard.number,
+        this_shard.map.with_rows((slot, target, epoch) for slot, epoch in new_epochs),
     )
-    return table.parcel.label.size
+    return this_shard.parcel.label.size
 
 
 def chunk(machine: MachineState, label: Label, number: int, data: bytes) -> Result:
@@ -115,23 +120,23 @@ def chunk(machine: MachineState, label: Label, number: int, data: bytes) -> Resu
     The result is the number of the next chunk that this shard needs, or INSTALLED. A chunk that is
     out of order is ignored.
     """
-    table = machine.shards
-    refusal = table.why_refused(label, machine.state_version)
+    this_shard = machine.shards
+    refusal = this_shard.why_refused(label, machine.state_version)
     if refusal:
         return LIMIT, refusal
-    if not table.is_new(label):
+    if not this_shard.is_new(label):
         return OK, moves.encode_chunk_result(INSTALLED)
-    parcel = table.incoming.get(label.source)
+    parcel = this_shard.incoming.get(label.source)
     chunks = []
     if parcel is not None and parcel.label == label:
         chunks = parcel.chunks
     if number == len(chunks):
         chunks.append(data)
-        table.incoming[label.source] = Parcel(label, chunks)
+        this_shard.incoming[label.source] = Parcel(label, chunks)
     if len(chunks) < label.chunks:
         return OK, moves.encode_chunk_result(len(chunks))
     try:
-        install(machine, table.incoming.pop(label.source), label.slots)
+        install(machine, this_shard.incoming.pop(label.source), label.slots)
     except MalformedError:
         return LIMIT, b"the parcel is damaged, or has a newer state version"
     return OK, moves.encode_chunk_result(INSTALLED)
@@ -143,9 +148,9 @@ def install(machine: MachineState, parcel: Parcel, slots: int) -> None:
     Subscriptions and dead-letter settings that name queues in the parcel's other slots are removed.
     Raises MalformedError, with nothing changed, if the parcel is invalid.
     """
-    table = machine.shards
+    this_shard = machine.shards
     label = parcel.label
-    index = machine.executor.index
+    log_index = machine.executor.index
     if _checksum(parcel.chunks) != label.checksum:
         raise MalformedError("the checksum does not match")
     with _scratch(machine) as scratch:
@@ -166,17 +171,22 @@ def install(machine: MachineState, parcel: Parcel, slots: int) -> None:
             raise MalformedError("no PACK has made this parcel")
         other_slots = label.slots & ~slots
         if other_slots:
+            # Those slots are left out, so detach their contents from the slots that are installed.
             transfer.release(scratch, survey.contents(other_slots))
             transfer.cut_links(scratch, other_slots)
             survey = Survey(scratch, slots)
         contents = survey.contents(slots)
-        times.shift(scratch, contents, machine.time_ms, index)  # to this shard's clock
+        # Convert the times to this shard's clock, and the log indexes in histories to its log.
+        times.shift(scratch, contents, machine.time_ms, log_index)
         transfer.copy(scratch, machine, contents)
     for name in contents.queues:
         eventcounts.begin(machine.executor.queues.by_name[name])  # reset its statistics
-    new_rows = ((slot, table.number, epoch) for slot, epoch in label.rows if (slots >> slot) & 1)
-    table.set_map(table.number, table.map.with_rows(new_rows))
-    table.received_index = index  # tells the node that this entry has added slots
+    # `label.rows` has (slot, new epoch) for each slot of the parcel.
+    new_rows = (
+        (slot, this_shard.number, epoch) for slot, epoch in label.rows if (slots >> slot) & 1
+    )
+    this_shard.set_map(this_shard.number, this_shard.map.with_rows(new_rows))
+    this_shard.received_index = log_index  # tells the node that this entry has added slots
 
 
 def _is_valid_parcel(scratch: MachineState) -> bool:
@@ -189,7 +199,8 @@ def _is_valid_parcel(scratch: MachineState) -> bool:
     highest = max(executor.next_message_id, executor.leases.next_delivery, executor.kv.version)
     if highest > COUNTER_MAX:
         return False
-    # The bits of a delivery number above its counter identify the slot.
+    # A delivery number is a counter, with high bits that identify the slot. `first_delivery`
+    # returns just those high bits for a queue.
     return all(
         (delivery & ~COUNTER_MASK) == first_delivery(lease.queue)
         for delivery, lease in executor.leases.by_delivery.items()
@@ -198,19 +209,22 @@ def _is_valid_parcel(scratch: MachineState) -> bool:
 
 def drop(machine: MachineState, label: Label) -> Result:
     """Apply a DROP: forget the outgoing parcel with this label. Returns EMPTY if there is none."""
-    table = machine.shards
-    if table.parcel is None:
+    this_shard = machine.shards
+    if this_shard.parcel is None:
         return EMPTY, b""
-    # A replay with damaged pages packs the parcel without its lost messages, so its size and
-    # checksum differ from those in the DROP. For such a parcel, compare only the label's first four
-    # fields: store, source, target and entry.
+    # `losses` is set while the log is replayed to recover from disk damage. Such a replay leaves
+    # messages with unreadable bodies out of the parcel, so the parcel's size and checksum differ
+    # from those in the DROP. Then compare only the label's first four fields, which identify the
+    # store, the source, the target and the log entry.
     losses = machine.executor.pager.losses
     was_repacked = False
-    if losses is not None and table.parcel.label[:4] == label[:4]:
+    if losses is not None and this_shard.parcel.label[:4] == label[:4]:
+        # `packed` has the messages that were left out, by log entry. The target received them in
+        # the original parcel, so they no longer count as lost.
         was_repacked = bool(losses.packed.pop(label.entry, None))
-    if table.parcel.label != label and not was_repacked:
+    if this_shard.parcel.label != label and not was_repacked:
         return EMPTY, b""
-    table.parcel = None
+    this_shard.parcel = None
     return OK, b""
 
 

@@ -29,7 +29,7 @@ from raftnet.wire.slots import COUNTER_MASK, SLOTS, slot_of, slot_of_session
 
 # The bytes in a parcel beside those of names and bodies, as state version 4 estimates them.
 _PLAIN_BYTES = 12  # of a plain message
-_SPECIAL_BYTES = 100  # of any other message, a queue, a session or a schedule
+_OTHER_ITEM_BYTES = 100  # of any other message, a queue, a session or a schedule
 _KEY_BYTES = 40  # of a key or a deduplication id
 
 
@@ -55,22 +55,24 @@ class Survey:
     def __init__(self, machine: MachineState, slots: int) -> None:
         self._machine = machine
         self._slots = slots
-        self._is_wanted = _flags(slots)
-        # The new estimates came with the same state version as the command SIZES.
+        self._wanted_by_slot = _flags(slots)
+        # The new estimates came with the command SIZES. `row.since` is the state version that
+        # introduced an operation.
         self._has_new_estimates = machine.state_version >= Operation.SIZES.row.since
         # These are all by slot.
-        self._sizes = [0] * SLOTS
+        self._sizes = [0] * SLOTS  # the size from `_loads`, or 0 for a slot without a load
         self._loads: dict[int, Load] = {}
         self._largest = [(0, b"")] * SLOTS  # the size and name of the largest item
         self._old_leases: dict[int, Obstacle] = {}  # the first queue with an old lease
         # (name in this slot, name in another slot) for each link
         self._links: defaultdict[int, list[tuple[bytes, bytes]]] = defaultdict(list)
-        self._keys: list[list[bytes]] = [[] for _ in range(SLOTS)]  # those that are not packed
-        self._blocks: defaultdict[int, list[Block]] = defaultdict(list)  # the packed keys
+        # The key-value store keeps most keys one by one, but the results of jobs in compact Blocks.
+        self._keys: list[list[bytes]] = [[] for _ in range(SLOTS)]
+        self._blocks: defaultdict[int, list[Block]] = defaultdict(list)
 
         self._queues: list[tuple[bytes, int]] = []  # (name, slot)
         self._sessions: list[tuple[bytes, int]] = []  # (id, slot)
-        self._closed: list[tuple[bytes, int, int]] = []  # (id, last sequence number, slot)
+        self._closed_sessions: list[tuple[bytes, int, int]] = []  # (id, last sequence, slot)
 
         queues = machine.executor.queues
         for name in queues.names():
@@ -90,46 +92,53 @@ class Survey:
             if slot_of(other) != slot:
                 self._links[slot].append((name, other))
                 self._links[slot_of(other)].append((other, name))
-        if not self._is_wanted[slot]:
+        if not self._wanted_by_slot[slot]:
             return
         self._queues.append((name, slot))
         if self._has_new_estimates:
             self._add_named(slot, name, loads.of_queue(name, queue))
         else:
             self._add_named(slot, name, _old_load(queue))
-        # A delivery number has its slot in the bits above the counter, so old leases sort first.
+        # `leased` has the numbers of the queue's leases, in ascending order. Such a number is a
+        # counter, with the slot in the bits above COUNTER_MASK. An old lease has zeros in those
+        # bits, so it sorts first.
         if queue.leased and queue.leased.first() <= COUNTER_MASK:
             self._old_leases.setdefault(slot, Obstacle(Reason.OLD_LEASE, name))
 
     def _add_keys(self) -> None:
         """Record the keys in the surveyed slots, and their load."""
-        is_wanted = self._is_wanted
-        keys = self._keys
+        is_wanted = self._wanted_by_slot
+        keys_by_slot = self._keys
         largest = self._largest
         sizes = [0] * SLOTS
-        key_bytes = loads.KEY_BYTES if self._has_new_estimates else _KEY_BYTES
-        # There may be millions of keys, so this loop inlines `slot_of` and `_add_named`.
+        overhead_per_key = loads.KEY_BYTES if self._has_new_estimates else _KEY_BYTES
+        # First the keys that are stored one by one. There may be millions, so this loop inlines
+        # `slot_of` and `_add_named`.
         for key, item in self._machine.executor.kv.plain.pairs():
-            end = key.find(b"/", 1)  # the slot depends on the key's part before this slash
+            # The slot depends on the name up to a slash, where a slash in the first byte does not
+            # count. The suffix is ignored, so that a queue `q` and its dead letters `q.dead` share
+            # a slot.
+            end = key.find(b"/", 1)
             slot = crc32((key if end < 0 else key[:end]).removesuffix(b".dead")) % SLOTS
             if is_wanted[slot]:
-                keys[slot].append(key)
-                size = len(key) + len(item.value) + key_bytes
+                keys_by_slot[slot].append(key)
+                size = len(key) + len(item.value) + overhead_per_key
                 sizes[slot] += size
                 if size >= largest[slot][0] and (size, key) > largest[slot]:
                     largest[slot] = size, key
 
-        # The results of jobs are stored in blocks. All keys of a block start with its stem, so they
-        # are in one slot, and `block.sizes` has one byte for each of them.
-        counts = list(map(len, keys))
+        # Then the results of jobs, which are stored in blocks. All keys of a block have the same
+        # prefix, its `stem`, so they are in one slot.
+        counts = list(map(len, keys_by_slot))
         for _, block in self._machine.executor.kv.packed.blocks:
             slot = slot_of(block.stem)
             if is_wanted[slot]:
                 self._blocks[slot].append(block)
-                counts[slot] += len(block.sizes)
-                sizes[slot] += block.data_bytes + key_bytes * len(block.sizes)
+                key_count = len(block.sizes)
+                counts[slot] += key_count
+                sizes[slot] += block.data_bytes + overhead_per_key * key_count
                 size, key = block.largest()
-                largest[slot] = max(largest[slot], (size + key_bytes, key))
+                largest[slot] = max(largest[slot], (size + overhead_per_key, key))
 
         for slot, size in enumerate(sizes):
             if size:
@@ -139,12 +148,12 @@ class Survey:
         """Record the load of the schedules in the surveyed slots."""
         for (queue_name, _), schedule in self._machine.executor.schedules.by_key.items():
             slot = slot_of(queue_name)
-            if not self._is_wanted[slot]:
+            if not self._wanted_by_slot[slot]:
                 continue
             if self._has_new_estimates:
                 load = loads.of_schedule(schedule)
             else:
-                load = Load(len(schedule.message) + _SPECIAL_BYTES)
+                load = Load(len(schedule.message) + _OTHER_ITEM_BYTES)
             self._add_named(slot, queue_name, load)
 
     def _add_sessions(self) -> None:
@@ -152,7 +161,7 @@ class Survey:
         machine = self._machine
         for session_id in machine.sessions.by_id:
             slot = slot_of_session(session_id)
-            if slot is not None and self._is_wanted[slot]:
+            if slot is not None and self._wanted_by_slot[slot]:
                 self._sessions.append((session_id, slot))
         self._sessions.sort()
         for session_id, slot in self._sessions:
@@ -160,16 +169,18 @@ class Survey:
                 load = loads.of_session(machine, session_id)
             else:
                 replies = machine.sessions.by_id[session_id].replies
-                load = Load(_SPECIAL_BYTES + sum(len(reply or b"") for reply in replies))
+                load = Load(_OTHER_ITEM_BYTES + sum(len(reply or b"") for reply in replies))
             self._add(slot, load)
 
     def _add_closed_sessions(self) -> None:
-        """Record the closed sessions that belong to the surveyed slots, and their load."""
-        # Only a session whose id is marked can belong to a slot.
+        """Record the closed sessions that belong to the surveyed slots, and their load. A closed
+        session is remembered for a while, so that a late copy of its requests is not executed
+        again."""
+        # If a session belongs to a slot, its id starts with a fixed mark, and names that slot.
         for session_id, last_sequence in self._machine.sessions.closed.marked():
             slot = slot_of_session(session_id)
-            if slot is not None and self._is_wanted[slot]:
-                self._closed.append((session_id, last_sequence, slot))
+            if slot is not None and self._wanted_by_slot[slot]:
+                self._closed_sessions.append((session_id, last_sequence, slot))
                 if self._has_new_estimates:
                     self._add(slot, loads.CLOSED_SESSION)
 
@@ -188,12 +199,15 @@ class Survey:
 
     def slot_loads(self) -> list[SlotLoad]:
         """Return a SlotLoad for each surveyed slot that holds anything or is linked."""
-        groups = self._linked_groups()
+        # Linked slots form a group, which is identified by its lowest slot. A slot without links is
+        # a group of its own.
+        lowest_linked = self._linked_groups()
         slot_loads = []
         for slot in slots_in(self._slots):
-            if slot not in self._loads and slot not in groups:
+            if slot not in self._loads and slot not in lowest_linked:
                 continue
-            # Name the slot by its largest item, or else by its first link.
+            # Report one name in the slot as an example: that of its largest item, or else of its
+            # first link.
             _, name = self._largest[slot]
             if not name and slot in self._links:
                 name, _ = self._links[slot][0]
@@ -201,7 +215,9 @@ class Survey:
             if slot in self._old_leases:
                 old_lease_queue = self._old_leases[slot].name
             load = self._loads.get(slot, Load())
-            slot_loads.append(SlotLoad(slot, groups.get(slot, slot), load, name, old_lease_queue))
+            slot_loads.append(
+                SlotLoad(slot, lowest_linked.get(slot, slot), load, name, old_lease_queue)
+            )
         return slot_loads
 
     def _linked_groups(self) -> dict[int, int]:
@@ -256,8 +272,9 @@ class Survey:
                 _, largest_name = self._largest[slot]
                 obstacles.append(Obstacle(Reason.SIZE, largest_name, size=size))
             elif size > room and self._has_new_estimates:
-                # This slot must wait for the next parcel. Pick no further slots, or the empty ones,
-                # which always fit, would be moved in its place.
+                # This slot must wait for the next parcel. Stop picking, because otherwise empty
+                # slots, which always fit, would move in its place. (State version 4 skips the slot
+                # and picks on.) The loop continues, to collect the obstacles.
                 count = 0
             elif size <= room and len(picked) < count:
                 picked.append(slot)
@@ -283,22 +300,26 @@ class Survey:
             schedules=[key for key in executor.schedules.keys if is_chosen[slot_of(key[0])]],
             sessions=[session_id for session_id, slot in self._sessions if is_chosen[slot]],
             closed_sessions=sorted(
-                (session_id, last) for session_id, last, slot in self._closed if is_chosen[slot]
+                (session_id, last)
+                for session_id, last, slot in self._closed_sessions
+                if is_chosen[slot]
             ),
         )
 
 
 def _old_load(queue: Queue) -> Load:
-    """Return the load of a queue as state version 4 estimates it."""
+    """Return the load of a queue as state version 4 estimates it. That estimate has only the size
+    in a parcel, and no memory."""
     # Count the messages that have only an id and a body. The queue itself holds those of priority
     # 0, and `levels` those of the other priorities.
     plain_count = sum(len(level.ids) for level in (queue, *(queue.levels or {}).values()))
+    other_count = queue.held() - plain_count  # `held` counts the messages in any state
     return Load(
-        queue.size_bytes  # the bodies of the ready messages
+        size=queue.size_bytes  # the bodies of the ready messages
         + queue.away_bytes  # and those of all others
         + _PLAIN_BYTES * plain_count
-        + _SPECIAL_BYTES * (1 + queue.held() - plain_count)  # the 1 is the queue itself
-        + _KEY_BYTES * len(queue.dedup or ())
+        + _OTHER_ITEM_BYTES * (1 + other_count)  # the 1 is the queue itself
+        + _KEY_BYTES * len(queue.dedup or ())  # the deduplication ids
     )
 
 

@@ -78,9 +78,11 @@ class Shards:
         # These follow from the number and the map.
         self.owned = ALL_SLOTS
         self.is_here = b"\1" * (NO_SHARD + 1)  # by slot: 1 if this shard serves it
-        self.first_index = 0  # added to the indexes of reads and watches
+        # An offset that is added to the log indexes in the results of reads and watches, so that
+        # they differ between shards.
+        self.first_index = 0
         # For the node, and not replicated.
-        self.has_changed = False  # set with each new map
+        self.has_changed = False  # there is a new map, and the watches have not followed it yet
         self.received_index = 0  # of the last entry that added slots
 
     def set_map(self, number: int, shard_map: ShardMap) -> None:
@@ -95,18 +97,21 @@ class Shards:
                 False,  # NO_SHARD
             ]
         )
-        # The indexes that reads and watches report have the shard in their high bits.
+        # Each read and watch reports a log index to the client. This offset puts the shard into the
+        # high bits of that index.
         self.first_index = (number - 1) << INDEX_BITS
-        self.has_changed = True
+        self.has_changed = True  # the node resets this when its watches have followed the map
 
     def owns(self, name: bytes) -> bool:
         """Return whether the queue or key is served here."""
         return not self.number or self.is_here[slot_of(name)] == 1
 
     def why_refused(self, label: Label, state_version: int) -> bytes:
-        """Return why this shard takes no chunk of the parcel, or b"" if it does."""
+        """Return why this shard refuses to receive the parcel with this label, or b"" if it accepts
+        the parcel."""
         if (label.target, label.store_id) != (self.number, self.map.store_id):
             return OTHER_SHARD
+        # `lost` needs the version of the replicated rules, because old ones know no lost shards.
         if label.source in self.lost(state_version):
             return _GIVEN_UP
         return b""
@@ -163,29 +168,35 @@ class Shards:
 
         The session's home is checked first, and then the slots of the commands. The request of a
         slot session is refused as a whole. In any other request, each command gets the status
-        MOVED. If the request has only ENQUEUEs, `runs` may pass them already decoded.
+        MOVED.
+
+        If the request has only ENQUEUEs, `runs` may be ([(queue name, messages), ...], number of
+        commands). That saves decoding them again.
         """
         session, first_sequence, _, count = REQUEST.unpack_from(body)
-        home = slot = slot_of_session(session)
-        if slot is None or self.is_here[slot]:
-            slot = self._missing_in_request(body, count, runs)
-            if slot is None:
+        home = slot_of_session(session)  # None unless it is a slot session
+        if home is None or self.is_here[home]:
+            missing_slot = self._missing_in_request(body, count, runs)
+            if missing_slot is None:
                 return None
-        text = self.why_moved(slot)
+        else:
+            missing_slot = home
+        text = self.why_moved(missing_slot)
         if home is not None:
             return requests.encode_reply_refused(first_sequence, count, ErrorCode.MOVED, text)
         results = [(MOVED, text.encode())] + [(MOVED, b"")] * (count - 1)
         return requests.encode_reply_results(first_sequence, results)
 
-    def _missing_in_request(self, body: bytes, count: int, runs: Any) -> int | None:
+    def _missing_in_request(self, body: bytes, count: int, decoded_enqueues: Any) -> int | None:
         """Return the first slot of the request's commands that is not here, or None.
 
         A request that is malformed, or does not have `count` commands, needs no slot, because none
-        of it is executed.
+        of it is executed. If the request has only ENQUEUEs, `decoded_enqueues` may be ([(queue
+        name, messages), ...], number of commands); otherwise it is None.
         """
-        if runs is not None:  # the request has only ENQUEUEs, which are decoded already
-            enqueues, enqueue_count = runs
-            if enqueue_count == count:
+        if decoded_enqueues is not None:
+            enqueues, enqueue_count = decoded_enqueues
+            if enqueue_count == count:  # otherwise, the general check below decides
                 for name, _ in enqueues:
                     if not self.owns(name):
                         return slot_of(name)
@@ -226,23 +237,25 @@ class ShardReads:
         return OK, (self._view, b"", None)
 
     def _view(self, *_: object) -> Result:
-        """Perform a SHARDS: return this shard's number, map and state."""
+        """Perform a SHARDS: return this shard's number, its map, and the other fields of a View."""
         executor = self._executor
-        table = executor.shards
-        if not executor.listings:  # a request may make only a limited number of listings
+        this_shard = executor.shards
+        # Commands with large results, like this one, count as listings. `listings` is the number
+        # that the request may still make.
+        if not executor.listings:
             return REPLY_FULL, b""
         executor.listings -= 1
         view = View(
             executor.now_ms,
-            table.number,
-            table.since_ms,
-            executor.tokens.serial,
-            table.is_restored,
-            not holds_names(executor),  # is empty
-            table.map,
-            table.parcel and table.parcel.label,  # None without an outgoing parcel
+            this_shard.number,
+            this_shard.since_ms,  # when the cluster became a shard
+            executor.tokens.serial,  # the serial number of the newest access token
+            this_shard.is_restored,
+            not holds_names(executor),  # whether the shard is empty
+            this_shard.map,
+            this_shard.parcel and this_shard.parcel.label,  # None without an outgoing parcel
         )
-        return self._fitting(shards.encode_view(view))
+        return self._result_if_it_fits(shards.encode_view(view))
 
     @handles(Operation.PARCEL)
     def _prepare_parcel(self, command: bytes) -> Prepared:
@@ -254,9 +267,9 @@ class ShardReads:
         parcel = self._executor.shards.parcel
         if parcel is None or parcel.label.entry != entry or number >= len(parcel.chunks):
             return EMPTY, b""
-        return self._fitting(parcel.chunks[number])
+        return self._result_if_it_fits(parcel.chunks[number])
 
-    def _fitting(self, payload: bytes) -> Result:
+    def _result_if_it_fits(self, payload: bytes) -> Result:
         """Return the payload as the result, or REPLY_FULL if it does not fit into the reply."""
         if len(payload) > self._executor.room:
             return REPLY_FULL, b""
@@ -270,9 +283,11 @@ def holds_names(executor: "Executor") -> bool:
 
 
 def may_resume(body: bytes) -> bool:
-    """Return whether this REQUEST is allowed on a shard that was restored from a backup and has not
-    been synced with the store yet. It must have a single command, which names no queue, key or
-    receipt."""
+    """Return whether this REQUEST may be the one that lets a restored shard resume its service.
+
+    A shard that was restored from a backup refuses all other requests until it is synced with the
+    store. The commands for that, such as MAP, come alone and name no queue, key or receipt.
+    """
     try:
         pieces = commands.split_commands(body, REQUEST_HEAD_BYTES)
     except MalformedError:

@@ -15,10 +15,11 @@ from raftnet.wire.slots import slot_of, slot_of_delivery, slot_of_session
 
 
 def release(machine: MachineState, contents: Contents) -> None:
-    """Prepare the contents to leave the machine.
+    """Prepare the contents to leave the machine. Their waiting requests are cancelled.
 
-    Their waiting requests are cancelled. A stored reply that only refers to its leases is replaced
-    by the full reply, if its session and its leases will be on different shards.
+    A session stores its replies for retries. The stored reply to a lease command has the numbers of
+    the leases in place of the messages. If the move separates a session from those leases, the
+    messages are put back into the reply.
     """
     _end_waits(machine, contents)
     _write_out_lease_replies(machine, contents.slots)
@@ -30,7 +31,10 @@ def _end_waits(machine: MachineState, contents: Contents) -> None:
     queues = set(contents.queues)
     sessions = set(contents.sessions)
     for wait in list(executor.waits.pending.values()):
-        if wait.session in sessions:  # store the reply before the session leaves
+        if wait.session in sessions:
+            # The reply to an ended wait is normally stored after this command. By then this session
+            # will have left, so store it now. The sequence number of a request's first command
+            # identifies the request.
             machine.sessions.complete(
                 wait.session,
                 wait.first_sequence,
@@ -56,38 +60,42 @@ def _write_out_lease_replies(machine: MachineState, slots: int) -> None:
     sessions = machine.sessions
     for session_id, session in sessions.by_id.items():
         for index, reply in enumerate(session.replies):
-            if reply is None or not keptleases.is_kept(reply):
+            if reply is None or not keptleases.is_kept(reply):  # it is not a short reply
                 continue
             will_be_separated = any(
-                is_moving(slot_of_delivery(delivery)) != is_moving(slot_of_session(session_id))
-                for delivery, _ in keptleases.references(reply)
+                is_moving(slot_of_delivery(lease_number)) != is_moving(slot_of_session(session_id))
+                for lease_number, _ in keptleases.references(reply)
             )
             if will_be_separated:
+                # Build the reply with the messages, as a retry would get it.
                 full_reply = keptleases.sent_again(reply, machine.executor.leases, machine.time_ms)
                 session.replies[index] = full_reply
-                sessions.kept_bytes += len(full_reply) - len(reply)
+                sessions.kept_bytes += len(full_reply) - len(reply)  # of all stored replies
 
 
 def copy(source: MachineState, target: MachineState, contents: Contents) -> None:
     """Add the contents to a machine that has nothing in their slots. The machines then share
     objects, so the contents must be removed from the source, or the source discarded."""
-    old, new = source.executor, target.executor
-    raise_counters(source, target)
+    source_executor = source.executor
+    target_executor = target.executor
+    raise_counters(source, target)  # so that ids, deliveries and key versions keep rising
     for name in contents.queues:
-        queue = old.queues.by_name[name]
-        new.queues.adopt(name, queue)
+        queue = source_executor.queues.by_name[name]
+        target_executor.queues.adopt(name, queue)
         if queue.settings is not None:
-            new.configured += 1  # the number of queues with settings
-        new.dedup_count += len(queue.dedup or ())
-        for lease in queue.leases(old.leases):
-            new.leases.restore(lease)
+            target_executor.configured += 1  # the number of queues with settings
+        target_executor.dedup_count += len(queue.dedup or ())
+        for lease in queue.leases(source_executor.leases):
+            target_executor.leases.restore(lease)
         for subscriber in queue.subscribers:
-            new.topics.index(name, subscriber, subscribed=True)
-    new.kv.adopt(contents.keys, contents.items)
+            target_executor.topics.index(name, subscriber, subscribed=True)
+    # Two parallel lists: the keys, and the value, version and expiry of each.
+    target_executor.kv.adopt(contents.keys, contents.items)
     for schedule_key in contents.schedules:
         # A schedule's version is a log index, so it must be one of the target's log.
-        new.schedules.set(
-            schedule_key, old.schedules.by_key[schedule_key]._replace(version=new.index)
+        target_executor.schedules.set(
+            schedule_key,
+            source_executor.schedules.by_key[schedule_key]._replace(version=target_executor.index),
         )
     for session_id in contents.sessions:
         session = source.sessions.by_id[session_id]
@@ -101,14 +109,24 @@ def copy(source: MachineState, target: MachineState, contents: Contents) -> None
 def raise_counters(source: MachineState, target: MachineState) -> None:
     """Raise the target's counters to at least the source's, so that message ids, deliveries and key
     versions keep rising in the slots that move."""
-    old, new = source.executor, target.executor
-    new.next_message_id = max(new.next_message_id, old.next_message_id)
-    new.leases.next_delivery = max(new.leases.next_delivery, old.leases.next_delivery)
-    new.kv.version = max(new.kv.version, old.kv.version)
+    source_executor = source.executor
+    target_executor = target.executor
+    target_executor.next_message_id = max(
+        target_executor.next_message_id, source_executor.next_message_id
+    )
+    target_executor.leases.next_delivery = max(
+        target_executor.leases.next_delivery, source_executor.leases.next_delivery
+    )
+    target_executor.kv.version = max(target_executor.kv.version, source_executor.kv.version)
 
 
 def remove(machine: MachineState, contents: Contents) -> None:
-    """Remove the contents, after `release`. Their objects are not changed."""
+    """Remove the contents from the machine. Call `release` first, so that no waiting request or
+    stored reply depends on them.
+
+    The queues, leases and sessions only leave the machine's indexes. The objects stay intact,
+    because another machine may have got them from `copy`.
+    """
     executor = machine.executor
     for name in contents.queues:
         queue = executor.queues.give_away(name)
@@ -118,7 +136,8 @@ def remove(machine: MachineState, contents: Contents) -> None:
         for lease in list(queue.leases(executor.leases)):
             executor.leases.end(lease)
         for subscriber in queue.subscribers:
-            executor.topics.index(name, subscriber, subscribed=False)
+            executor.topics.index(name, subscriber, subscribed=False)  # unlists it
+    # Two parallel lists: the keys, and the value, version and expiry of each.
     executor.kv.give_away(contents.keys, contents.items)
     for schedule_key in contents.schedules:
         executor.schedules.set(schedule_key, None)
