@@ -40,52 +40,57 @@ class BodyWriter:
     stay in memory. With `extents`, the snapshot refers to written pages instead of containing their
     bodies, and the extent of each such page is appended to that list.
 
-    The *weight* of a row or page is an amount in bytes that stands for the time to load it. It
-    counts towards the size of a piece, so that each piece loads quickly.
+    A *row* is the entry of one message. The *weight* of a row or page is an amount in bytes that
+    stands for the time to load it. It counts towards the size of a piece, so that each piece loads
+    quickly.
     """
 
     def __init__(
         self, state_version: int, reads_pages: bool = False, extents: list[Any] | None = None
     ) -> None:
         self.refers = extents is not None  # page references are allowed
-        self.weight = 0  # the weight of the rows encoded since the caller last reset this
+        self.weight = 0  # of the messages and pages encoded since the caller last reset this
         self._extents = [] if extents is None else extents
-        self._page_references: dict[Page, int] = {}  # the reference to each page's first body
-        self._reads_pages = reads_pages
+        self._first_reference_by_page: dict[Page, int] = {}  # 256 times its number
+        self._compares_digests = reads_pages
         self._shares_equal_bodies = state_version >= SHARED_SINCE  # equal bodies are written once
-        self._next_reference = REFERENCE
-        self._in_memory: dict[bytes, int] = {}  # the references, by the body or its digest
-        # The references of paged bodies, by page and number in the page; 0 if not written yet.
-        self._paged: dict[Page, array[int]] = {}
+        # A *repeat field* is the length field of a repeated body: REFERENCE plus its number.
+        self._next_repeat_field = REFERENCE
+        self._repeat_field_by_bytes: dict[bytes, int] = {}  # by the body or its digest
+        # For paged bodies, by page and number in the page; 0 if the body is not written yet.
+        self._repeat_fields_by_page: dict[Page, array[int]] = {}
 
     def encode(self, body: Body) -> tuple[int, bytes]:
         """Return the length field and the bytes to write for the next body. For a page reference,
         the length field is IN_PAGE."""
+        # `refers` is true if the snapshot may have page references, that is, with `extents`.
         if self.refers and type(body) is PagedBody and body.page.extent is not None:
             description = b""
-            if body.page not in self._page_references:
-                description = self._add_page(body.page)
-            reference = self._page_references[body.page] + body.number
+            if body.page not in self._first_reference_by_page:
+                description = self._add_page(body.page)  # also adds it to that dict
+            reference = self._first_reference_by_page[body.page] + body.number
             return IN_PAGE, reference.to_bytes(_PAGE_REFERENCE_BYTES) + description
         return self._encode_inline(body)
 
     def encode_rows(
         self, bodies: Iterable[Any], room: int
     ) -> tuple[list[int], list[int], list[bytes]]:
-        """Encode the bodies of consecutive messages, until their bytes and weight reach `room`.
+        """Encode the bodies of consecutive messages, until their bytes and weight reach about
+        `room`.
 
         Returns (references, lengths, data). `references` has the page reference of each body, or 0
-        if the snapshot contains the body. `lengths` has the length fields of the contained bodies.
-        `data` has the contained bodies, followed by the descriptions of new pages.
+        if the snapshot contains the body. (Pages are numbered from 1, so no reference is 0.)
+        `lengths` has the length fields of the contained bodies. `data` has the contained bodies,
+        followed by the descriptions of new pages.
         """
         references, lengths, contained, descriptions = [], [], [], []
-        page_references = self._page_references
+        page_references = self._first_reference_by_page
         page = None  # the last page that was referred to
         first_reference = 0  # the reference to that page's first body
         for body in bodies:
             if type(body) is PagedBody and body.page is page:  # the usual case in a backlog
                 references.append(first_reference + body.number)
-                continue
+                continue  # `room` is checked again at the next body that is not in this page
             if type(body) is PagedBody and body.page.extent is not None:
                 page = body.page
                 if page not in page_references:
@@ -95,13 +100,18 @@ class BodyWriter:
                 first_reference = page_references[page]
                 references.append(first_reference + body.number)
             else:
-                # A small body in memory is written as it is, which saves a call.
-                if type(body) is PagedBody or (length := len(body)) >= SHARED_BYTES_MIN:
+                # A paged or large body needs encoding. Any other is written as it is.
+                if type(body) is PagedBody:
                     length, body = self._encode_inline(body)
+                else:
+                    length = len(body)
+                    if length >= SHARED_BYTES_MIN:
+                        length, body = self._encode_inline(body)
                 references.append(0)
                 lengths.append(length)
                 contained.append(body)
                 room -= len(body)
+            # `room` has shrunk by the bytes and pages so far. The rows must fit into the rest.
             if ROW_WEIGHT * len(references) >= room:
                 break
         self.weight += ROW_WEIGHT * len(references)
@@ -110,31 +120,37 @@ class BodyWriter:
     def _add_page(self, page: Page) -> bytes:
         """Give a page the next number, and return the description to write for it."""
         self._extents.append(page.extent)
-        page_number = len(self._page_references) + 1
-        self._page_references[page] = page_number << 8  # the low byte is for the body's number
+        page_number = len(self._first_reference_by_page) + 1
+        # The low byte is for the body's number.
+        self._first_reference_by_page[page] = page_number << 8
         return describe(page)
 
     def _encode_inline(self, body: Body) -> tuple[int, bytes]:
         """Return (length field, bytes) for a body that the snapshot itself contains. If an equal
-        large body was written before, that is (reference to it, b"")."""
+        large body was written before, that is (REFERENCE plus the number of that body, b"")."""
+        # A page that was lost to disk damage reads as placeholders, which must never be stored.
         assert not (type(body) is PagedBody and body.page.is_lost), "no placeholder is stored"
         length = len(body)
         if self._shares_equal_bodies and length >= SHARED_BYTES_MIN:
-            # Find the reference of an equal body, or else record the next one for this body.
-            if self._reads_pages:
+            # Find the length field that repeats an equal body, or else record the next one.
+            if self._compares_digests:
                 body = bytes(body)
-                reference = self._in_memory.setdefault(_digest(body), self._next_reference)
+                repeat_field = self._repeat_field_by_bytes.setdefault(
+                    _digest(body), self._next_repeat_field
+                )
             elif isinstance(body, bytes):
-                reference = self._in_memory.setdefault(body, self._next_reference)
+                repeat_field = self._repeat_field_by_bytes.setdefault(body, self._next_repeat_field)
             else:
-                references = self._paged.get(body.page)
-                if references is None:
-                    references = self._paged[body.page] = array("I", [0]) * len(body.page.ends)
-                reference = references[body.number] or self._next_reference
-                references[body.number] = reference
-            if reference != self._next_reference:  # an equal body was written before
-                return reference, b""
-            self._next_reference += 1
+                page_fields = self._repeat_fields_by_page.get(body.page)
+                if page_fields is None:
+                    page_fields = array("I", [0]) * len(body.page.ends)
+                    self._repeat_fields_by_page[body.page] = page_fields
+                # The array has 0 for a body that was not written yet.
+                repeat_field = page_fields[body.number] or self._next_repeat_field
+                page_fields[body.number] = repeat_field
+            if repeat_field != self._next_repeat_field:  # an equal body was written before
+                return repeat_field, b""
+            self._next_repeat_field += 1
         return length, body.__bytes__()  # faster than bytes()
 
 
@@ -145,11 +161,11 @@ def _digest(body: bytes) -> bytes:
 
 
 class BodyReader:
-    """Decodes the bodies of one snapshot, and pages them if the pager is paging. It remembers the
-    large ones, to which later messages may refer."""
+    """Decodes the bodies of one snapshot, and remembers the large ones, to which later messages may
+    refer. While the backlog is large, the *pager* is *paging*: it moves new bodies into pages."""
 
     def __init__(self, state_version: int, pager: Pager, pages: PageTable | None = None) -> None:
-        self._pages = pages  # None: references to pages are invalid
+        self._page_table = pages  # None: references to pages are invalid
         self._shares_equal_bodies = state_version >= SHARED_SINCE  # equal bodies are written once
         self._pager = pager
         self._bodies: list[Body] = []  # the large bodies, by their numbers
@@ -163,7 +179,8 @@ class BodyReader:
         """Return the body that has the length field `length`, and the offset after its bytes.
 
         `queue` is the name of the message's queue, and `place` is the number that orders the
-        message there. If `place` is 0, a page reference is not accepted.
+        message in that queue. Only a caller that passes `place` allows a page reference. For any
+        other, IN_PAGE counts as a length, which is too large for a piece and so is refused.
         """
         if length >= REFERENCE:  # the same as an earlier body
             if length - REFERENCE >= len(self._bodies):
@@ -172,7 +189,7 @@ class BodyReader:
         if length == IN_PAGE and place and offset + _PAGE_REFERENCE_BYTES <= len(piece):
             reference_end = offset + _PAGE_REFERENCE_BYTES
             reference = int.from_bytes(piece[offset:reference_end])
-            (paged,), _, end = self._table().take(
+            (paged,), _size, end = self._require_page_table().take(
                 piece, reference_end, (reference,), queue, (place,)
             )
             return paged, end
@@ -194,7 +211,9 @@ class BodyReader:
         is faster than calling `take` for each. Their total size is left in `taken_bytes`."""
         shortest, longest = min(lengths, default=0), max(lengths, default=0)
         ends = list(accumulate(lengths, initial=offset))
-        # The length field of a reference is huge, so any reference also makes this true.
+        # The lengths exceed the piece if it is truncated, or if a body repeats an earlier one,
+        # because its length field is then at least REFERENCE. Handle both in a slow path, one body
+        # at a time.
         if ends[-1] > len(piece):
             taken = []
             for length in lengths:
@@ -204,7 +223,8 @@ class BodyReader:
             return taken, offset
         self.taken_bytes = ends[-1] - offset
         bodies: Sequence[Body]
-        if self._pager.pages_size(shortest):  # all of them are to be paged
+        all_are_paged = self._pager.pages_size(shortest)  # whether even the shortest is paged
+        if all_are_paged:
             bodies = self._pager.page_out_joined(queue, memoryview(piece)[offset:], lengths)
         else:
             loaded = [piece[start:end] for start, end in pairwise(ends)]
@@ -239,7 +259,9 @@ class BodyReader:
         if lengths:  # leave out the contained bodies
             page_references = list(filter(None, references))
             places = list(compress(places, references))
-        paged, size, offset = self._table().take(piece, offset, page_references, queue, places)
+        paged, size, offset = self._require_page_table().take(
+            piece, offset, page_references, queue, places
+        )
         self.taken_bytes += size
         if not paged:
             return contained, offset
@@ -252,10 +274,13 @@ class BodyReader:
         bodies = [next(paged_left if reference else contained_left) for reference in references]
         return bodies, offset
 
-    def _table(self) -> PageTable:
-        """Return the page table, and tell the pager that the machine has pages. Raises
-        MalformedError if this snapshot may not refer to pages."""
-        if self._pages is None:
+    def _require_page_table(self) -> PageTable:
+        """Return the page table, and tell the pager that the machine has pages.
+
+        Raises MalformedError if this snapshot may not refer to pages. That holds for an older
+        format, and for a *parcel*, a snapshot that carries data to another shard.
+        """
+        if self._page_table is None:
             raise MalformedError("invalid snapshot: a parcel or an older state refers to pages")
         self._pager.has_pages = True
-        return self._pages
+        return self._page_table

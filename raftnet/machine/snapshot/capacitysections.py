@@ -6,8 +6,8 @@ has so far become a *period*, with a time by which they all expire. A period cov
 below its `end_id`.
 
 A snapshot is a sequence of *pieces*, each with some *items* of one section. A loader's `item`
-method reads one item from a piece, and `end` is called after the last one. Both raise
-MalformedError if the data is invalid.
+method reads one item; its `first` says that the item starts the piece, and is not needed here.
+`end` is called after the last item. Both raise MalformedError if the data is invalid.
 """
 
 import struct
@@ -90,7 +90,8 @@ class PeriodLoader:
         ):
             raise MalformedError("invalid snapshot: invalid period of deduplication ids")
         self._last = name, end_id
-        executor.deliveries.dedups.note_first(name)  # the queue's ids may now expire earlier
+        # The queue's ids may now expire earlier, so set its timer to the first of those expiries.
+        executor.deliveries.dedups.note_first(name)
         return offset + _PERIOD.size
 
     def end(self) -> None:

@@ -1,8 +1,8 @@
 """The sections of subscriptions and schedules in a snapshot.
 
 A snapshot is a sequence of *pieces*, each with some *items* of one section. A loader's `item`
-method reads one item from a piece, and `end` is called after the last one. Both raise
-MalformedError if the data is invalid.
+method reads one item; its `first` says that the item starts the piece, and is not needed here.
+`end` is called after the last item. Both raise MalformedError if the data is invalid.
 """
 
 from collections.abc import Iterator
@@ -29,13 +29,13 @@ class SubscriptionLoader:
         """Load one subscription, and return the offset after it."""
         executor = self._executor
         topic, offset = take_name(piece, offset)
-        name, offset = take_name(piece, offset)
-        if (topic, name) <= self._previous_key:
+        subscriber, offset = take_name(piece, offset)
+        if (topic, subscriber) <= self._previous_key:
             raise MalformedError("invalid snapshot: subscriptions are out of order")
         if len(executor.queues.make(topic).subscribers) >= executor.config.subscribers_max:
             raise MalformedError("invalid snapshot: too many subscriptions")
-        self._previous_key = topic, name
-        executor.topics.set(topic, name, subscribed=True)
+        self._previous_key = topic, subscriber
+        executor.topics.set(topic, subscriber, subscribed=True)
         return offset
 
     def end(self) -> None:

@@ -111,12 +111,13 @@ class PageTable:
         if end > len(piece):
             raise MalformedError("invalid snapshot: the description of a page is truncated")
         ends = [0, *struct.unpack_from(f">{count}I", piece, offset + 1)]
+        # The first body must not be empty, and the ends must not fall. Both share one error text.
         if not ends[1] or ends != sorted(ends):
             raise MalformedError("invalid snapshot: the bodies of a page are out of order")
-        if self._pager.store is None:
-            page = Page(_not_stored)
+        if self._pager.store is None:  # there are no page files to load the page from
+            page = Page(load=_not_stored)
         else:
-            page = Page(self._pager.store.load)
+            page = Page(load=self._pager.store.load)
         page.data = None  # it arrives later
         page.ends = array("I", ends)
         self._pager.adopt(page)  # count its size
@@ -133,10 +134,12 @@ class PageTable:
     def feed(self, piece: bytes) -> None:
         """Store the bytes of the next page. `piece` has them followed by a zero byte, or is empty
         if the page is lost."""
-        if not piece and self._pager.losses is not None:  # only a recovery accepts lost pages
+        # `losses` is set only while a node is recovered from disk damage.
+        accepts_lost_pages = self._pager.losses is not None
+        if not piece and accepts_lost_pages:
             self._lose()
             return
-        page = self._arrive(len(piece) - 1)
+        page = self._arrive(len(piece) - 1)  # refuses a wrong size, and so any other empty piece
         if piece[-1]:
             raise MalformedError("invalid snapshot: a page does not end with a zero byte")
         page.data = piece[:-1]
@@ -146,7 +149,7 @@ class PageTable:
     def adopt(self, extents: Sequence[Any]) -> None:
         """Give each page its extent in the page files, instead of its bytes. An extent of None
         means that the page is lost."""
-        if len(extents) != self.missing:
+        if len(extents) != self.missing:  # the number of pages that have yet to arrive
             raise MalformedError(
                 f"invalid snapshot: it refers to {self.missing} pages, but lists {len(extents)}"
             )

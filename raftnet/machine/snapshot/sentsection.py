@@ -29,15 +29,16 @@ def sent_items(machine: MachineState) -> Iterator[bytes]:
     by_name = machine.executor.queues.by_name
     for name in sorted(by_name):
         queue = by_name[name]
-        for priority, level in ((0, queue), *sorted((queue.levels or {}).items())):
+        higher_levels = sorted((queue.levels or {}).items())  # (priority, level)
+        for priority, level in ((0, queue), *higher_levels):
             if priority:
                 times = (queue.sent_above or {}).get(priority)
             else:
                 times = queue.sent
-            # Times never fall, so if the last message's is unknown (0), all are.
+            # Times never fall. So if the time of the last message is 0, no time is known.
             if times is None or not level.ids or not time_of(times, level.ids[-1]):
                 continue
-            remaining_runs = runs(times, places_of(level))
+            remaining_runs = runs(times, places_of(level))  # `level.ids`, as a range if possible
             while item_runs := list(islice(remaining_runs, RUNS_MAX)):
                 counts, run_times = zip(*item_runs, strict=True)
                 run_count = len(item_runs)
@@ -50,40 +51,42 @@ class SentLoader:
 
     def __init__(self, machine: MachineState) -> None:
         self._queues = machine.executor.queues
-        self._time_ms = machine.time_ms
-        self._last = (b"", 0)  # queue and priority of the last item
+        self._snapshot_ms = machine.time_ms
+        self._last_queue_and_priority = (b"", 0)  # of the last item
         self._was_item_full = False  # the last item had RUNS_MAX runs, so the next may continue it
         # These three describe the current queue and priority.
         self._places_left: Iterator[int] = iter(())  # the places of the messages without a time yet
         self._sent = no_times()  # the array that is being filled
-        self._previous_ms = -1  # the time of the last run
+        self._last_run_ms = -1
 
-    def item(self, piece: bytes, offset: int, _: bool) -> int:
+    def item(self, piece: bytes, offset: int, _starts_piece: bool) -> int:
         """Load the runs of one item, and return the offset after it."""
         name, offset = take_name(piece, offset)
-        priority, count = take(_HEAD, piece, offset)
-        capped_count = min(count, RUNS_MAX + 1)  # `count` is checked below
+        priority, run_count = take(_HEAD, piece, offset)
+        capped_count = min(run_count, RUNS_MAX + 1)  # `run_count` is checked below
         # First come the message counts of all runs, and then their times.
         layout = struct.Struct(f">{capped_count}I{capped_count}Q")
         numbers = take(layout, piece, offset + _HEAD.size)
         # An item starts a new queue or priority, or continues the previous item if that was full.
-        if (name, priority) > self._last:
+        if (name, priority) > self._last_queue_and_priority:
             self._begin(name, priority)
-        elif (name, priority) != self._last or not self._was_item_full:
+        elif (name, priority) != self._last_queue_and_priority or not self._was_item_full:
             raise MalformedError("invalid snapshot: enqueue times are out of order")
-        if not 1 <= count <= RUNS_MAX:
+        if not 1 <= run_count <= RUNS_MAX:
             raise MalformedError("invalid snapshot: an item has too many enqueue times, or none")
-        self._was_item_full = count == RUNS_MAX
-        for message_count, sent_ms in zip(numbers[:count], numbers[count:], strict=True):
+        self._was_item_full = run_count == RUNS_MAX
+        for message_count, sent_ms in zip(numbers[:run_count], numbers[run_count:], strict=True):
             place = next(self._places_left, 0)  # of the run's first message; 0 if none is left
-            if not (place and message_count and self._previous_ms < sent_ms <= self._time_ms):
+            # `_last_run_ms` starts at -1, so the first run may have the time 0, unknown.
+            if not (place and message_count and self._last_run_ms < sent_ms <= self._snapshot_ms):
                 raise MalformedError(
                     "invalid snapshot: enqueue times refer to missing messages or do not increase"
                 )
             if sent_ms:
                 self._sent.extend((place, sent_ms))
-            self._previous_ms = sent_ms
-            # Skip the run's other messages, and check that its last one exists.
+            self._last_run_ms = sent_ms
+            # Check that the run's last message exists. Its first was taken above, so skip the
+            # `message_count - 2` between them.
             if (
                 message_count > 1
                 and next(islice(self._places_left, message_count - 2, None), 0) == 0
@@ -94,7 +97,7 @@ class SentLoader:
     def _begin(self, name: bytes, priority: int) -> None:
         """Finish the previous queue and priority, and start to load the times of this one."""
         self._finish()
-        self._last = name, priority
+        self._last_queue_and_priority = name, priority
         queue = self._queues.by_name.get(name)
         level = None
         if queue is not None:
@@ -105,7 +108,7 @@ class SentLoader:
             )
         self._places_left = iter(level.ids)
         self._sent = no_times()
-        self._previous_ms = -1  # so that the first run may have the time 0
+        self._last_run_ms = -1  # so that the first run may have the time 0
         if not priority:
             queue.sent = self._sent
         else:
@@ -114,9 +117,10 @@ class SentLoader:
     def _finish(self) -> None:
         """Check that the runs of the current priority covered all its messages, and that at least
         one time was known."""
-        name, _ = self._last  # empty before the first item
+        queue_name, _ = self._last_queue_and_priority  # the name is b"" before the first item
+        place_without_time = next(self._places_left, 0)  # 0 if there is none; places start at 1
         # Times rise, so if the last run's time is 0, no time was known.
-        if next(self._places_left, 0) or (name and self._previous_ms == 0):
+        if place_without_time or (queue_name and self._last_run_ms == 0):
             raise MalformedError("invalid snapshot: enqueue times are missing for some messages")
 
     def end(self) -> None:

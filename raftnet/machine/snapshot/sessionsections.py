@@ -56,21 +56,22 @@ class WaitLoader:
         self._waits = machine.executor.waits
         self._previous_number = 0
 
-    def item(self, piece: bytes, offset: int, _: bool) -> int:
+    def item(self, piece: bytes, offset: int, _starts_piece: bool) -> int:
         """Load one waiting request, and return the offset after it."""
-        session, first_sequence, deadline_ms, number, count = take(_WAIT, piece, offset)
+        session, first_sequence, deadline_ms, number, wanted_messages = take(_WAIT, piece, offset)
         name, offset = take_name(piece, offset + _WAIT.size)
-        if not self._previous_number < number < self._waits.next_number or not count:
+        # The numbers must rise, and a wait must ask for a message. Both share one error text.
+        if not self._previous_number < number < self._waits.next_number or not wanted_messages:
             raise MalformedError("invalid snapshot: waiting requests are out of order")
         if (session, first_sequence) in self._waits.pending:
             raise MalformedError("invalid snapshot: a waiting request appears twice")
         queue = self._queues.make(name)
-        # Only delivery limits let a queue have both ready messages and waiters, so check that this
-        # state version has them.
+        # A queue has both ready messages and waiters only if a pause or another delivery limit
+        # holds the messages back. This raises if the snapshot's format predates such limits.
         if queue.messages:
             check_may_hold_back(self._machine)
         self._previous_number = number
-        wait = Wait(session, first_sequence, deadline_ms, number, name, count)
+        wait = Wait(session, first_sequence, deadline_ms, number, name, wanted_messages)
         self._waits.restore(wait)
         queue.add_waiter(wait)
         return offset
@@ -89,9 +90,10 @@ def session_items(machine: MachineState) -> Iterator[bytes]:
     """Yield each session with its stored replies. A large session takes several items."""
     for session_id, session in machine.sessions.in_order():
         replies = [reply or b"" for reply in session.replies]  # a wait gets an empty reply
-        yield from columns(
-            _SESSION.pack(session_id, session.last, session.used_ms), session.firsts, replies
-        )
+        last_sequence = session.last
+        head = _SESSION.pack(session_id, last_sequence, session.used_ms)
+        # Split the replies into items that each fit into a piece, and each start with the head.
+        yield from columns(head, session.firsts, replies)
 
 
 class SessionLoader:
@@ -100,45 +102,57 @@ class SessionLoader:
     def __init__(self, machine: MachineState) -> None:
         self._machine = machine
         self._sessions = machine.sessions
-        self._pending = machine.executor.waits.pending
-        self._time_ms = machine.time_ms
-        self._head: tuple[bytes, int, int] | None = None  # the _SESSION fields of the last item
+        self._loaded_waits = machine.executor.waits.pending  # from the earlier section of waits
+        self._snapshot_ms = machine.time_ms
+        # (id, last sequence number, time of last use) of the last item. An item with the same head
+        # continues that session.
+        self._head: tuple[bytes, int, int] | None = None
         self._session: Session | None = None  # being loaded, and not yet added to the machine
         self._reply_bytes = 0  # the total size of that session's replies
-        self._previous_order = (False, 0, b"")  # the sort key of the previous session
-        self._waiting = 0  # the number of waiting requests in all sessions so far
-        self._highest_delivery = 0  # the highest delivery number that any reply refers to
+        # The sort key of the previous session: (False, time of last use, b""), or (True, 0, id) if
+        # it has waits.
+        self._previous_order = (False, 0, b"")
+        self._waits_in_sessions = 0  # how many of the loaded waits the sessions have claimed
+        # Each lease has a *delivery number*. This is the highest one in any stored reply.
+        self._highest_delivery = 0
 
     def item(self, piece: bytes, offset: int, first: bool) -> int:
         """Load a session with some of its replies, and return the offset after the item.
 
-        The first item of a piece (`first`) may continue the previous session with more replies.
+        `first` is true if the item starts its piece. Only such an item may continue the previous
+        session with more replies.
         """
         head = take(_SESSION, piece, offset)
-        session_id, last_sequence, used_ms = head
-        firsts, stored_replies, offset = take_column(piece, offset + _SESSION.size)
+        session_id, last_sequence, last_used_ms = head
+        # Each reply comes with the first sequence number of its request.
+        request_numbers, stored_replies, offset = take_column(piece, offset + _SESSION.size)
         replies: list[bytes | None] = [*stored_replies]
         if head != self._head:  # a new session
             self._finish_session()
             self._head = head
-            self._session = Session(used_ms)
+            self._session = Session(last_used_ms)
             self._session.last = last_sequence
             self._reply_bytes = 0
-        elif not (first and firsts):  # a continuation must start a piece, and have replies
+        elif not (first and request_numbers):  # a continuation must start a piece, and have replies
             raise MalformedError("invalid snapshot: a session appears twice")
         session = self._session
         assert session is not None
-        if firsts:
-            previous_first = session.firsts[-1] if session.firsts else 0
-            if not ascending(firsts) or firsts[0] <= previous_first or firsts[-1] > session.last:
+        if request_numbers:
+            previous_number = session.firsts[-1] if session.firsts else 0
+            if (
+                not ascending(request_numbers)
+                or request_numbers[0] <= previous_number
+                or request_numbers[-1] > session.last
+            ):
                 raise MalformedError("invalid snapshot: stored replies are out of order")
         self._reply_bytes += sum(map(len, stored_replies))
         if not all(replies):  # an empty reply stands for a wait
-            self._mark_waiting(session_id, session, firsts, replies)
+            self._mark_waiting(session_id, session, request_numbers, replies)
         for reply in stored_replies:
-            if keptleases.is_kept(reply):  # it refers to leases instead of containing messages
+            is_short_form = keptleases.is_kept(reply)  # lease numbers replace its messages
+            if is_short_form:
                 self._check_leases(reply)
-        session.firsts.extend(firsts)
+        session.firsts.extend(request_numbers)
         session.replies += replies
         return offset
 
@@ -152,19 +166,21 @@ class SessionLoader:
         """Replace each empty reply by None, which marks a waiting request, and count those."""
         for index, reply in enumerate(replies):
             if not reply:
-                if (session_id, firsts[index]) not in self._pending:
+                # The section of waits names the queue of each wait, and must have listed this one.
+                if (session_id, firsts[index]) not in self._loaded_waits:
                     raise MalformedError("invalid snapshot: a waiting request has no queue")
                 replies[index] = None
                 session.waiting += 1
 
     def _check_leases(self, reply: bytes) -> None:
-        """Check a reply that refers to leases, and record its highest delivery number."""
-        if self._machine.state_version < SPARING_SINCE:  # such replies did not exist before
+        """Check a reply in the short form, which has the *delivery numbers* of its leases in place
+        of the messages. Record the highest of those numbers."""
+        if self._machine.state_version < SPARING_SINCE:  # the version that added the short form
             raise MalformedError("invalid snapshot: a stored reply needs a newer state version")
-        self._highest_delivery = max(
-            self._highest_delivery,
-            keptleases.highest_delivery(reply, self._machine.executor.config.dequeue_count_max),
-        )
+        # One command can lease as many messages as it can dequeue.
+        leases_per_command_max = self._machine.executor.config.dequeue_count_max
+        highest = keptleases.highest_delivery(reply, leases_per_command_max)
+        self._highest_delivery = max(self._highest_delivery, highest)
 
     def end(self) -> None:
         """Add the last session. Check that replies refer only to past deliveries, and that each
@@ -172,7 +188,7 @@ class SessionLoader:
         self._finish_session()
         if self._highest_delivery >= self._machine.executor.leases.next_delivery:
             raise MalformedError("invalid snapshot: a stored reply refers to a future delivery")
-        if self._waiting != len(self._pending):
+        if self._waits_in_sessions != len(self._loaded_waits):
             raise MalformedError("invalid snapshot: a waiting request has no session")
 
     def _finish_session(self) -> None:
@@ -191,12 +207,12 @@ class SessionLoader:
             session_id in self._sessions.by_id
             or order < self._previous_order
             or not last_sequence
-            or used_ms > self._time_ms
+            or used_ms > self._snapshot_ms
             or session_id in (NO_SESSION, INTERNAL_SESSION)
         ):
             raise MalformedError("invalid snapshot: sessions are out of order")
         self._previous_order = order
-        self._waiting += session.waiting
+        self._waits_in_sessions += session.waiting
         self._sessions.restore(session_id, session, self._reply_bytes)
 
 
@@ -213,20 +229,21 @@ class ClosedLoader:
 
     def __init__(self, machine: MachineState) -> None:
         self._sessions = machine.sessions
-        self._time_ms = machine.time_ms
+        self._snapshot_ms = machine.time_ms
         self._previous_closed_ms = 0  # when the previous session was closed
 
-    def item(self, piece: bytes, offset: int, _: bool) -> int:
+    def item(self, piece: bytes, offset: int, _starts_piece: bool) -> int:
         """Load one closed session, and return the offset after it."""
         session_id, last_sequence, closed_ms = take(ROW, piece, offset)
         closed = self._sessions.closed
         if (
-            not self._previous_closed_ms <= closed_ms <= self._time_ms
-            or closed.last(session_id)  # it is already among the closed sessions
+            not self._previous_closed_ms <= closed_ms <= self._snapshot_ms
+            or closed.last(session_id)  # an earlier row has a last sequence number for this id
             or session_id in (NO_SESSION, INTERNAL_SESSION)
         ):
             raise MalformedError("invalid snapshot: closed sessions are out of order")
-        # The row of a session that was reopened has 0 as its last sequence number.
+        # A reopened session keeps its row, with 0 as the last sequence number. Any other row must
+        # not belong to an open session.
         if last_sequence and session_id in self._sessions.by_id:
             raise MalformedError("invalid snapshot: a session is both open and closed")
         self._previous_closed_ms = closed_ms

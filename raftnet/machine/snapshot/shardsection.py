@@ -31,16 +31,16 @@ _COUNT = Struct(">I")  # the number of chunks after a label
 
 def shard_items(machine: MachineState) -> Iterator[bytes]:
     """Yield the shard's number and map, and then the label and the chunks of each parcel."""
-    table = machine.shards
-    if not table.number:
+    this_shard = machine.shards
+    if not this_shard.number:
         return
     yield (
-        _HEAD.pack(table.number, table.since_ms)
-        + bytes((table.is_restored,))
-        + encode_map(table.map)
+        _HEAD.pack(this_shard.number, this_shard.since_ms)
+        + bytes((this_shard.is_restored,))
+        + encode_map(this_shard.map)
     )
-    incoming = [table.incoming[source] for source in sorted(table.incoming)]
-    for parcel in (table.parcel, *incoming):
+    incoming = [this_shard.incoming[source] for source in sorted(this_shard.incoming)]
+    for parcel in (this_shard.parcel, *incoming):
         if parcel is not None:
             yield encode_label(parcel.label) + _COUNT.pack(len(parcel.chunks))
             yield from parcel.chunks
@@ -50,14 +50,14 @@ class ShardLoader:
     """Loads the items of `shard_items`."""
 
     def __init__(self, machine: MachineState) -> None:
-        self._table = machine.shards
-        self._time_ms = machine.time_ms
+        self._this_shard = machine.shards
+        self._snapshot_ms = machine.time_ms
         self._parcel: Parcel | None = None  # the parcel of the last label
         self._chunks_left = 0  # the number of its chunks that have yet to be loaded
 
     def item(self, piece: bytes, offset: int, first: bool) -> int:
         """Load the map, a label or a chunk, and return the offset after it."""
-        if not self._table.number:  # the first item, which sets the number
+        if not self._this_shard.number:  # the first item, which sets the number
             return self._load_map(piece, offset)
         if self._parcel is None or not self._chunks_left:
             return self._load_label(piece, offset)
@@ -72,38 +72,39 @@ class ShardLoader:
 
     def _load_map(self, piece: bytes, offset: int) -> int:
         """Load the shard's number and map, and return the offset after them."""
-        table = self._table
-        (number, table.since_ms), offset = fields.take(_HEAD, piece, offset)
-        table.is_restored, offset = fields.take_flag(piece, offset)
+        this_shard = self._this_shard
+        (number, this_shard.since_ms), offset = fields.take(_HEAD, piece, offset)
+        this_shard.is_restored, offset = fields.take_flag(piece, offset)
         shard_map, offset = take_map(piece, offset)
-        if not 1 <= number <= len(shard_map.shards) or table.since_ms > self._time_ms:
+        # `since_ms` is when the cluster became a shard, which cannot be after the snapshot.
+        if not 1 <= number <= len(shard_map.shards) or this_shard.since_ms > self._snapshot_ms:
             raise MalformedError("invalid snapshot: the shard's number or age is invalid")
-        table.set_map(number, shard_map)
+        this_shard.set_map(number, shard_map)
         return offset
 
     def _load_label(self, piece: bytes, offset: int) -> int:
         """Start a parcel with the label at `offset`, and return the offset after the item."""
-        table = self._table
+        this_shard = self._this_shard
         label, offset = take_label(piece, offset)
         (self._chunks_left,), offset = fields.take(_COUNT, piece, offset)
         parcel = Parcel(label, [])
-        if label.source == table.number:
+        if label.source == this_shard.number:
             # The outgoing parcel comes first, and is complete.
             is_valid = (
                 self._parcel is None
                 and self._chunks_left == label.chunks
-                and label.target <= len(table.map.shards)
+                and label.target <= len(this_shard.map.shards)
             )
-            table.parcel = parcel
+            this_shard.parcel = parcel
         else:
             # Incoming parcels are incomplete, and sorted by their source.
             is_valid = (
-                label.target == table.number
+                label.target == this_shard.number
                 and 0 < self._chunks_left < label.chunks
-                and label.source > max(table.incoming, default=0)
+                and label.source > max(this_shard.incoming, default=0)
             )
-            table.incoming[label.source] = parcel
-        if not is_valid or label.store_id != table.map.store_id:
+            this_shard.incoming[label.source] = parcel
+        if not is_valid or label.store_id != this_shard.map.store_id:
             raise MalformedError("invalid snapshot: a parcel is invalid or out of order")
         self._parcel = parcel
         return offset
