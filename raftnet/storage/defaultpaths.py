@@ -27,16 +27,18 @@ def installed_parent(addresses: Iterable[str], warn: Callable[[str], None] | Non
 
     That is `./raftnet-data` if one of the nodes has data there, and otherwise `raftnet` in the
     user's data home. If XDG_DATA_HOME or the home directory is relative, the result may depend on
-    the current folder, and `warn` is then called with it.
+    the current folder. In that case, `warn` is called with the result.
     """
     names = [directory_name(address) for address in addresses]
     here = os.path.join(os.getcwd(), PARENT_NAME)
-    if _has_file(here, names, IDENTITY_NAME):
+    # Data in the current folder counts only if it has an identity file.
+    if _has_any_file(here, names, IDENTITY_NAME):
         return here
     base = os.path.expanduser(os.environ.get("XDG_DATA_HOME") or _DATA_HOME)
     parent = os.path.join(base, "raftnet")
-    # The XDG specification says to ignore a relative path, but existing data must stay in use.
-    if not os.path.isabs(parent) and not _has_file(parent, names, IDENTITY_NAME, META_NAME):
+    # The XDG specification says to ignore a relative path, but existing data must stay in use. Here
+    # a `meta` file alone also counts as data.
+    if not os.path.isabs(parent) and not _has_any_file(parent, names, IDENTITY_NAME, META_NAME):
         parent = os.path.join(os.path.expanduser(_DATA_HOME), "raftnet")
     if not os.path.isabs(parent):
         parent = os.path.abspath(parent)
@@ -54,7 +56,7 @@ def relative_path_warning(data: str) -> str:
     )
 
 
-def _has_file(parent: str, directories: list[str], *files: str) -> bool:
+def _has_any_file(parent: str, directories: list[str], *files: str) -> bool:
     """Return whether any of these directories in `parent` contains any of these files."""
     for directory in directories:
         for file in files:

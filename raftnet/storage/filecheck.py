@@ -67,17 +67,18 @@ class FileCheck:
             self._stamp = stamp
             self._changed_s = now_s
         elif (
-            # Two quick changes may leave the same stamp, so trust it only if the last verification
-            # came well after the change. Some file systems record no times, so it must be recent.
+            # Two quick changes may leave the same stamp, so the last verification must have come
+            # well after the change. That verification must also be recent, because some file
+            # systems record no times.
             self._verified_s - self._changed_s > _SETTLED_S
             and now_s - self._verified_s < _TRUSTED_S
         ):
             return
-        with self._store.exchanging:
+        with self._store.exchanging:  # a lock that keeps the node from replacing its own files
             if self._missing():
                 time.sleep(_RECHECK_S)  # the whole directory may be in the middle of deletion
                 self._stat_directory()  # raises if the whole directory is gone
-                self._raise_lost(self._missing())
+                self._raise_lost(self._missing())  # does nothing if the files are back
         self._verified_s = now_s
 
     def check_contents(self) -> None:

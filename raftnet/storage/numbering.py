@@ -49,7 +49,8 @@ def choose_numbering(path: str, highest_number: int, last_index: int) -> Numberi
     warning = ""
     if number <= highest_used:
         # The clock is behind the backup's counters. That is not an error, because the clock of an
-        # earlier restore may have been ahead. Continue one day's numbers after the backup.
+        # earlier restore may have been ahead. The old cluster may have counted on after the
+        # backup, so skip ahead by as many numbers as the clock gives out in one day.
         number = highest_used + counters.NUMBERS_PER_DAY
         if number >= counters.NUMBER_LIMIT:
             raise StorageError(

@@ -6,11 +6,12 @@ the files first, and the log protects every newer page. Linux frees a page by pu
 systems free a file when its last page is dead. A snapshot from the leader may become a page file
 too. Its pages are not aligned to blocks, so a page's hole ends where the next page begins.
 
-A page is *dead* when nothing refers to its Extent. A snapshot *pins* the pages that were alive when
-it was ordered, and a dead page is freed only when no snapshot pins it. To decide that, a counter,
-the *epoch*, rises with each pin. A page's *life* is the range of epochs in which it was alive, and
-a pin applies to the page if the pin's epoch lies in that range. A dead page is recorded as a
-`_Life`: (file number, offset, size, end of its space, first epoch, last epoch).
+An *Extent* is the object that holds a page's place, and the page is *dead* when nothing refers to
+that object. A snapshot *pins* the pages that were alive when it was ordered, and a dead page is
+freed only when no snapshot pins it. To decide that, a counter, the *epoch*, rises with each pin. A
+page's *life* is the range of epochs in which it was alive, and a pin applies to the page if the
+pin's epoch lies in that range. A dead page is recorded as a `_Life`: (file number, offset, size,
+end of its space, first epoch, last epoch).
 
 Only the background thread writes and frees space. Any thread may read.
 """
@@ -106,7 +107,11 @@ class PageFiles:
 
     `_pins` maps the epoch of each pin to the only file that it applies to, or to 0 for all files.
     `_indexes` maps the same epoch to the log index of the pin's snapshot. `_pinned` has the dead
-    pages that a pin keeps from being freed.
+    pages that a pin keeps from being freed. `_lives` has the current epoch, and each Extent reports
+    the death of its page there.
+
+    A file first has a *provisional* name, which a node removes when it starts. Before a snapshot
+    refers to pages, `keep` renames the files to their *permanent* names.
     """
 
     BLOCK_BYTES = 4_096  # each page takes whole blocks, so that it can be freed alone
@@ -121,13 +126,14 @@ class PageFiles:
         self.live_bytes = 0  # of the pages that are not known to be dead
         self.failures: deque[tuple[Place, str]] = deque()  # failed reads, for the repair
         self._disk = disk
-        self._highest_skipped_number = 0  # new files get numbers above this one
+        # The highest number of the old files that `skip_existing` leaves alone, or 0.
+        self._highest_untouched_number = 0
         self._is_temporary = is_temporary
-        self._has_permanent_names = False  # set by `keep`; applies to new files at once
+        self._uses_permanent_names = False  # whether new files get permanent names; see `keep`
         self._is_forked = False  # this is a child process
         self._files: dict[int, _File] = {}  # by number
         self._append_file: _File | None = None  # the file that gets new pages
-        self._naming_lock = threading.Lock()  # held while a file loses its name
+        self._naming_lock = threading.Lock()  # held while a file is renamed or deleted
         self._lives = _Lives()
         self._indexes: dict[int, int] = {}  # the log index of each pinned snapshot, by epoch
         # By epoch, the number of the only file that the pin applies to, or 0 for all files. An
@@ -144,21 +150,23 @@ class PageFiles:
         return self._adopt(index, places)
 
     def _adopt(self, index: int, places: list[Place], only_file: int = 0) -> list[Extent]:
-        """Register pages that are already on the disk, pin them, and return their extents. With
-        `only_file`, the pin applies only to the file with that number."""
+        """Register pages that are already on the disk, pin them for the snapshot at the log index
+        `index`, and return their extents. With `only_file`, the pin applies only to the file with
+        that number."""
         for place in places:
             if place.file not in self._files:
                 self._add(
                     _File(place.file, file_name(place.file), open_file(self._disk, place.file))
                 )
             self._files[place.file].pages[place.offset] = place
-            self._files[place.file].added += place.size
+            self._files[place.file].added += place.size  # all page bytes that it has ever held
             self.live_bytes += place.size
         # A page's space ends where the next page of its file begins, or else with its last block.
         ends = {place: self._whole_blocks(place.offset + place.size) for place in places}
         for place, following in pairwise(sorted(places)):
             if following.file == place.file:
                 ends[place] = following.offset
+        # The pin applies to the extents that exist in this `with` statement, and outlasts it.
         with self.pinning(index, only_file):
             return [Extent(place, ends[place], self._lives) for place in places]
 
@@ -190,29 +198,34 @@ class PageFiles:
         return extents
 
     def report_damage(self, damaged: dict[Place, str]) -> None:
-        """Record the pages that were found damaged at startup, with their errors. A missing file is
-        created empty, so that its pages can be adopted."""
+        """Record the pages that were found damaged at startup, with their errors."""
         self.failures.extend(damaged.items())
         for number in sorted({place.file for place in damaged}):
+            # Opening creates the file if it is missing. The next step of the startup, `adopt`,
+            # opens the file of each page of the snapshot, and would fail without it.
             self._disk.close(self._disk.open(file_name(number)))
 
     def skip_existing(self) -> None:
         """Leave the existing page files untouched, by giving new files higher numbers. Call this at
         startup instead of `sweep`, which would free their space."""
-        self._highest_skipped_number = max(map(file_number, self._disk.list()))
+        self._highest_untouched_number = max(map(file_number, self._disk.list()))
 
     def sweep(self, places: list[Place]) -> None:
-        """Free all space in the page files except that of `places`, the snapshot's pages. Call this
-        at startup, after `adopt`. Newer pages are not needed, because replaying the log writes them
-        again."""
+        """Free all space in the page files except that of `places`, the snapshot's pages. Newer
+        pages are not needed, because replaying the log writes them again.
+
+        Call this at startup, after `adopt` has opened the snapshot's files. Each file's `size` is
+        still 0 then, and is set here.
+        """
         disk = self._disk
         for name in disk.list():
             number = file_number(name)
             if number and number not in self._files:
                 disk.remove(name)
-        # Punch out the gap before each page. `file.size` is the end of the previous page.
+        # Punch out the gap before each page. `file.size` advances to the end of each page in turn.
         for place in sorted(places):
-            self._append_file = file = self._files[place.file]
+            file = self._files[place.file]
+            self._append_file = file  # new pages go to the last of these files
             if place.offset > file.size:
                 disk.punch_hole(file.handle, file.size, place.offset - file.size)
             file.size = self._whole_blocks(place.offset + place.size)
@@ -223,7 +236,8 @@ class PageFiles:
     # --- pages
 
     def write(self, pieces: list[bytes | bytearray]) -> list[Extent]:
-        """Write all pieces, and return their extents. Raises StorageError or DiskFullError."""
+        """Write each piece as one page, and return their extents. Raises StorageError or
+        DiskFullError."""
         if not pieces:
             return []
         file = self._append_file
@@ -255,15 +269,15 @@ class PageFiles:
         return b"".join(parts)
 
     def _create(self) -> _File:
-        """Create a page file with the next number. Until `keep` is called, it gets a provisional
-        name."""
-        number = max([self._highest_skipped_number, *self._files]) + 1
+        """Create a page file with the next number."""
+        # The number must also be above those of old files that this process leaves alone.
+        number = max([self._highest_untouched_number, *self._files]) + 1
         if self._is_temporary:
             file = _File(number, "", self._disk.open_temporary())
         else:
             name = file_name(number)
-            if not self._has_permanent_names:
-                name = MADE_PREFIX + name  # a start removes files with this prefix
+            if not self._uses_permanent_names:
+                name = MADE_PREFIX + name  # the prefix makes the name provisional
             file = _File(number, name, self._disk.open(name))
         self._add(file)
         return file
@@ -312,8 +326,8 @@ class PageFiles:
     def verify(self, places: Iterable[Place]) -> bool:
         """Read and check these pages, except those that were freed. Returns whether all are intact.
 
-        The background thread may free a page that is not pinned at any time, so only that thread
-        may pass such pages.
+        At any moment, the background thread may free an unpinned page. So in any other thread,
+        `places` must contain only pinned pages.
         """
         is_intact = True
         for place in places:
@@ -338,7 +352,11 @@ class PageFiles:
             self._disk.remove(SUSPECT_NAME)
 
     def read_part(self, extent: Extent, start: int, size: int) -> bytes:
-        """Return a part of a page, which the caller must verify; b"" after an error."""
+        """Return `size` bytes of a page, from the offset `start` in it, or b"" after an error.
+
+        The bytes are not verified, because the page's checksum covers only the whole page. The
+        caller must check them against a checksum of its own.
+        """
         place = extent.place
         try:
             return self._disk.read_at(self._files[place.file].handle, place.offset + start, size)
@@ -370,12 +388,14 @@ class PageFiles:
     # --- snapshots
 
     def keep(self) -> bool:
-        """Start to give the files their permanent names, and return whether all had them already.
+        """Make the files outlast a restart: start to rename them to their permanent names, and give
+        new files permanent names at once. Returns True if no file needed renaming.
 
-        Until then the files have provisional names, which every release of raftnet removes at
-        startup. So going back to an older release leaves no page file behind.
+        Call this before a snapshot refers to pages. Before the first call, all new files have
+        provisional names, which every release of raftnet removes at startup. So until then, going
+        back to an older release leaves no page file behind.
         """
-        self._has_permanent_names = True
+        self._uses_permanent_names = True
         # `file_number` is 0 for any name that is not permanent.
         provisional = [file for file in list(self._files.values()) if not file_number(file.name)]
         if provisional:
@@ -383,8 +403,9 @@ class PageFiles:
         return not provisional
 
     def _rename(self, files: list[_File]) -> None:
-        """Give these files their permanent names, unless they were removed or renamed meanwhile. On
-        a full disk, a file keeps its name until the next `keep`."""
+        """Rename these files from their provisional to their permanent names, unless they were
+        removed or renamed meanwhile. On a full disk, a file is skipped, and the next call of `keep`
+        tries again."""
         for file in files:
             # `file_number` is 0 for any name that is not permanent.
             if self._files.get(file.number) is file and not file_number(file.name):
@@ -394,7 +415,11 @@ class PageFiles:
 
     @contextlib.contextmanager
     def pinning(self, index: int, only_file: int = 0) -> Iterator[None]:
-        """Pin every page that is alive within this block, for the snapshot at this index."""
+        """Pin every page that is alive during the `with` statement, for the snapshot at this log
+        index. With `only_file`, pin only the pages in the file with that number.
+
+        The pin stays after the statement, until `release_except` removes it.
+        """
         lives = self._lives
         lives.epoch += 1
         self._indexes[lives.epoch] = index
@@ -479,12 +504,13 @@ class PageFiles:
             self._disk.close(file.handle)
 
     def missing(self) -> list[str]:
-        """Return the names that no longer refer to these files. Any thread may call this."""
+        """Return the names of the open page files that were deleted or replaced on the disk. Any
+        thread may call this."""
         with self._naming_lock:
             return [
                 file.name
                 for file in list(self._files.values())
-                if not self._disk.is_named(file.handle, file.name)
+                if not self._disk.is_named(file.handle, file.name)  # is the name still this file?
             ]
 
     def forked(self) -> list[int]:

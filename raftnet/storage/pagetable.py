@@ -22,7 +22,7 @@ ROW = struct.Struct(">IQII")
 _NAME = re.compile(r"pages-([1-9][0-9]*)")
 # A CRC-32 is a polynomial whose bits are in reverse order: the highest bit is the constant term.
 _POLYNOMIAL = 0xEDB88320  # the modulus
-_ONE = 1 << 31  # the polynomial 1
+_HIGHEST_BIT = 1 << 31  # the polynomial 1
 _STEP_BYTES = 1_024  # `_factor` is cached for each multiple of this size
 
 
@@ -79,15 +79,16 @@ def verified(data: bytes, place: Place, path: str) -> bytes:
 def extend_checksum(checksum: int, size: int, own_checksum: int) -> int:
     """Return `crc32(data, checksum)` without reading the data, like zlib's `crc32_combine`. `size`
     is the length of the data, and `own_checksum` is `crc32(data)`."""
-    # The result is `_shift(checksum, size) ^ own_checksum`, but `_shift` takes time for each byte.
-    # So call it only for the remainder. Shifting by the whole steps is the same as multiplying by a
-    # cached polynomial. Polynomials have their constant term in the highest bit, `_ONE`.
+    # To *shift* a checksum is to advance it over some bytes, whatever their values. The result is
+    # `checksum`, shifted by `size` bytes, XOR `own_checksum`. But `_shift` takes time for each
+    # byte. So split `size` into steps of _STEP_BYTES and a remainder, and call `_shift` only for
+    # the remainder. For the steps, multiply by a cached polynomial, which has the same effect.
     steps, remainder = divmod(size, _STEP_BYTES)
     checksum = _shift(checksum, remainder)
     factor = _factor(steps)
     product = 0
-    while checksum:  # for each term of `checksum`, from the constant term up
-        if checksum & _ONE:
+    while checksum:  # for each term, from the constant term, which is the highest bit
+        if checksum & _HIGHEST_BIT:
             product ^= factor
         checksum = (checksum << 1) & 0xFFFFFFFF
         # Multiply `factor` by x, modulo the CRC's polynomial.
@@ -104,7 +105,9 @@ def without_last_zero(checksum: int) -> int:
     # register at the end, so invert it before and after.
     checksum ^= 0xFFFFFFFF
     for _ in range(8):
-        if checksum & _ONE:  # the forward step shifted out a 1, and applied the polynomial
+        # A forward step shifts right, which clears the highest bit. If it shifts out a 1, it then
+        # applies the polynomial, which sets that bit.
+        if checksum & _HIGHEST_BIT:
             checksum = ((checksum ^ _POLYNOMIAL) << 1) | 1
         else:
             checksum <<= 1
@@ -121,5 +124,5 @@ def _shift(checksum: int, count: int) -> int:
 @functools.cache
 def _factor(steps: int) -> int:
     """Return the polynomial by which to multiply a checksum to get the same result as
-    `_shift(checksum, steps * _STEP_BYTES)`. `_ONE` is the polynomial 1."""
-    return _shift(_ONE, steps * _STEP_BYTES)
+    `_shift(checksum, steps * _STEP_BYTES)`. `_HIGHEST_BIT` is the polynomial 1."""
+    return _shift(_HIGHEST_BIT, steps * _STEP_BYTES)

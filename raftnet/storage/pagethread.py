@@ -9,8 +9,9 @@ _IDLE_S = 1.0
 
 
 class PageThread:
-    """A thread that calls functions in order. It calls `tidy` after each, and once a second while
-    `tidy` returns true. An error in the thread is raised by every later `run` and `wait`."""
+    """A thread that calls functions in order. After each, it calls `tidy`, which frees unused pages
+    and returns whether there may be more to free later. If so, `tidy` is also called once a second.
+    An error in the thread is raised by every later `run` and `wait`."""
 
     def __init__(self, tidy: Callable[[], bool]) -> None:
         self._tidy = tidy
@@ -47,9 +48,9 @@ class PageThread:
     def _work(self) -> None:
         """Run the thread's loop until `stop`."""
         tasks = self._tasks
-        may_tidy = False
+        needs_periodic_tidy = False
         while True:
-            timeout_s = _IDLE_S if may_tidy else None
+            timeout_s = _IDLE_S if needs_periodic_tidy else None
             try:
                 work = tasks.get(timeout=timeout_s)
             except queue.Empty:
@@ -60,7 +61,7 @@ class PageThread:
             try:
                 work()
                 del work  # it may refer to pages, which would keep `tidy` from freeing them
-                may_tidy = self._tidy()
+                needs_periodic_tidy = self._tidy()
             except Exception as error:  # noqa: BLE001  # the next caller raises it
                 self._error = self._error or error
             tasks.task_done()
