@@ -1,7 +1,7 @@
 """Builds the responses that several routes share: bytes, lines, JSON, and lists of any length.
 
 *Stored* bytes are the users' data, such as message bodies and the values of keys. A browser must
-never take them for a web page, so they are sent as text/plain or application/octet-stream.
+never take them for a web page, so they are sent as text/plain, application/octet-stream or JSON.
 
 A long list is streamed piece by piece, so that it needs little memory. Its first pieces are read
 before the status is sent, so that most errors still become a proper error response.
@@ -63,10 +63,11 @@ def messages(
     headers: dict[str, str] | None = None,
 ) -> Response:
     """Return a response with a JSON list of the messages. `as_object` converts each one."""
+    # `stored` calls the lambda and encodes the list: in a thread, if `size_bytes` is large.
     return stored(
         lambda: [as_object(message) for message in found],
-        sum([len(message.data) for message in found]),
-        headers,
+        size_bytes=sum([len(message.data) for message in found]),
+        headers=headers,
     )
 
 

@@ -28,14 +28,14 @@ ALWAYS = {"X-Content-Type-Options": "nosniff", "Cache-Control": "no-store", "Var
 _LIMIT_NAMES = {WireConfig().message_bytes_max: "message_bytes_max"}  # by size, for errors
 _CACHE_SIZE = 256  # the number of parsed URLs that are cached
 _CACHED_BYTES_MAX = 1024  # a longer URL is not cached
-_CLUSTER_PATHS = ("/log", "/cluster/")  # routes that are about a cluster, not a queue or key
+_WHOLE_CLUSTER_PATHS = ("/log", "/cluster/")  # routes that are about a cluster, not a queue or key
 
 
 class _ParsedUrl(NamedTuple):
     """A parsed method and URL. It is cached and shared by requests, so it must not be modified."""
 
-    found: Found
-    given: dict[str, Any]  # query parameters
+    match: Found  # the route and its path parameters
+    parameters: dict[str, Any]  # of the query
     body_bytes_max: int
 
 
@@ -47,12 +47,14 @@ class Api:
         self._router = router
 
     def begin(self, head: Request) -> Work:
-        """Return the Work of a request that has passed the cross-site checks. Raises Problem."""
+        """Return the request's Work. Raises Problem. The caller must already have checked that no
+        web page of another site has sent the request."""
         try:
             return self._begin(head)
         except Problem as problem:
             problem.headers = problem.headers | cors.headers_for(head)
-            self._service.requests["", problem.status] += 1  # by route and status; "" is no route
+            # For the metrics, count the request by route and status. "" stands for no route.
+            self._service.requests["", problem.status] += 1
             raise
 
     def _begin(self, head: Request) -> Work:
@@ -62,10 +64,11 @@ class Api:
         path = head.path
         query = head.query
         if len(path) + len(query) <= _CACHED_BYTES_MAX:
-            found, given, body_bytes_max = _parse_url_cached(self._router, head.method, path, query)
+            url = _parse_url_cached(self._router, head.method, path, query)
         else:
-            found, given, body_bytes_max = _parse_url(self._router, head.method, path, query)
-        route = found.route
+            url = _parse_url(self._router, head.method, path, query)
+        match, query_parameters, body_bytes_max = url
+        route = match.route
         if self._service.grant is not None:
             rights.check(self._service.grant, route.method, route.path)
         _check_length(head, body_bytes_max)
@@ -74,7 +77,7 @@ class Api:
             """Answer the request, and count it by route and status."""
             route_name = f"{route.method} {route.path}"
             try:
-                response = await self._answer(found, given, request)
+                response = await self._answer(match, query_parameters, request)
             except Exception:  # the server logs it
                 self._service.requests[route_name, 500] += 1
                 raise
@@ -83,19 +86,20 @@ class Api:
 
         # If the client closes its sending side, a stream or long poll is cancelled. Other requests
         # are still answered, because `nc -N` closes that side right after sending.
-        ends_with_client = route.ends_with_client or bool(given.get("wait"))
+        ends_with_client = route.ends_with_client or bool(query_parameters.get("wait"))
         return Work(answer, body_bytes_max, ends_with_client, cors.headers_for(head))
 
-    async def _answer(self, found: Found, given: dict[str, object], request: Request) -> Response:
+    async def _answer(self, match: Found, query: dict[str, Any], request: Request) -> Response:
         """Call the route's handler, and return its response or the error response for its
-        exception. `given` has the query parameters.
+        exception. `match` has the route and its path parameters, and `query` the query parameters.
 
         The handler normally uses the service's client. It gets another one if the request is about
         the cluster of another shard, or has an Idempotency-Key.
         """
-        route = found.route
-        call = Call(self._service, request, found.names, given, self._service.client)
+        route = match.route
+        call = Call(self._service, request, match.names, query, self._service.client)
         try:
+            # `route.body` describes the body that the route accepts. It is "" if it accepts none.
             if request.body and not route.body and route.method != "GET":
                 raise Problem(
                     400,
@@ -110,24 +114,25 @@ class Api:
                 )
 
             shard_service = None  # stays None if the service's own client reaches the right cluster
-            if "shard" in given:
-                shard_service = await self._service.shards.get(call.given["shard"])
-            elif route.path.startswith(_CLUSTER_PATHS):
+            if "shard" in query:
+                shard_service = await self._service.shards.get(query["shard"])
+            elif route.path.startswith(_WHOLE_CLUSTER_PATHS):  # such as /log
+                # The default is the shard that this process monitors.
                 shard_service = await self._service.shards.default()
             if shard_service:
                 call.service = shard_service
                 call.client = shard_service.client
             if idempotency.HEADER in request.headers and route.method != "GET":
                 call.client = self._service.idempotency.client_of(request)
-                call.has_key = True
-
+                call.has_key = True  # that is, an Idempotency-Key
+            # Send the acks of earlier takes first, so that this request finds their messages gone.
+            # A take without an Idempotency-Key skips this, because its handler waits for those acks
+            # itself if they block a message.
             if not route.takes or call.has_key:
-                # Send the acks of earlier takes first, so that this request finds their messages
-                # gone. Only a further take without an Idempotency-Key need not do that.
                 await self._service.acks.send()
             if self._service.store.map is None:  # the cluster is not sharded
                 response = await route.answer(call)
-            else:  # limit the requests in flight per shard
+            else:  # each shard may use only its share of the connections and of the memory
                 with self._service.shares.held(call.shard, len(request.body)):
                     response = await route.answer(call)
         except Problem as problem:
@@ -140,14 +145,14 @@ class Api:
 
 def _parse_url(router: Router, method: str, path: str, query: str) -> _ParsedUrl:
     """Find the route and parse the query. Raises Problem."""
-    found = router.find(Request(method, path))
-    route = found.route
-    given = read_query(route, query)
+    match = router.find(Request(method, path))
+    route = match.route
+    query_parameters = read_query(route, query)
     body_bytes_max = route.body_bytes_max
     for parameter in route.parameters:
-        if parameter.name in given:  # a parameter such as `lines` may allow a larger body
+        if parameter.name in query_parameters:  # one such as `lines` may allow a larger body
             body_bytes_max = max(body_bytes_max, parameter.body_bytes_max)
-    return _ParsedUrl(found, given, body_bytes_max)
+    return _ParsedUrl(match, query_parameters, body_bytes_max)
 
 
 _parse_url_cached = functools.lru_cache(_CACHE_SIZE)(_parse_url)

@@ -41,6 +41,7 @@ _HEADER_RECEIPTS_MAX = 100  # maximum number of receipts in a header, to keep it
 
 async def take(call: Call) -> Response:
     """Remove messages from the queue and return them."""
+    # Refuse if a browser would hide the response from its page, because the messages would be lost.
     cors.check_readable(call.request)
     wait_s = call.given.get("wait", 0.0)
     if call.has_key:
@@ -50,20 +51,22 @@ async def take(call: Call) -> Response:
     had_pending_acks = acks.is_busy
     messages = await _lease_messages(call, LEASE_S, wait_s)
     if not messages and had_pending_acks and await _has_blocked_messages(call):
-        # The message of an earlier take may still be leased. That blocks the rest of its group, and
-        # counts towards the queue's `max-leased`. So wait for the pending acks, and try again.
+        # The message of an earlier take may still be leased. It then blocks the messages that must
+        # be delivered after it, and counts towards the queue's limit on leased messages. So wait
+        # for the pending acks, and try again.
         await acks.settled(shard=call.shard)
         messages = await _lease_messages(call, LEASE_S, wait_s=0.0)
     response = _messages_response(call, messages, is_taken=True)
     if messages:
-        # The server tells this callback whether the response has reached the client. If so, the
-        # messages are acknowledged; otherwise they return to the queue.
+        # The Delivery keeps the messages leased while the response is sent. The HTTP server then
+        # calls `told` with whether the response has reached the client. If so, the messages are
+        # acknowledged; otherwise they return to the queue.
         response.told = Delivery(acks, messages).told
     return response
 
 
 async def _has_blocked_messages(call: Call) -> bool:
-    """Return whether an acknowledgement could unblock a message, after a lease has found none.
+    """Return whether the queue has messages that an acknowledgement could unblock.
 
     A message that is `ready` may be held back by the queue's limit on leased messages. One that is
     `behind` waits for an earlier message of its group.
@@ -84,7 +87,8 @@ async def lease(call: Call) -> Response:
             if not arrived:
                 await call.service.acks.give_back(messages)
 
-        response.told = release_if_lost  # the server calls it after it has sent the response
+        # `told` is a callback. The HTTP server tells it whether the response reached the client.
+        response.told = release_if_lost
     return response
 
 

@@ -58,12 +58,12 @@ class Delivery:
         self._extending: asyncio.Task[None] | None = None
         loop = asyncio.get_running_loop()
         # Done once it is known whether the response arrived. `Acks.settled` waits for that.
-        self._done: asyncio.Future[None] = loop.create_future()
-        acks.in_flight[self._done] = loop.time()
+        self._arrival_known: asyncio.Future[None] = loop.create_future()
+        acks.in_flight[self._arrival_known] = loop.time()
         self._schedule_extension()
 
     def _schedule_extension(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(
+        self._extension_timer = asyncio.get_running_loop().call_later(
             LEASE_S / _EXTENSIONS_PER_LEASE, self._extend
         )
 
@@ -72,7 +72,7 @@ class Delivery:
         # A previous extension that is still running is retrying for lack of a leader, so a second
         # one would not help.
         if self._extending is None or self._extending.done():
-            extension = _settle(
+            extension = _send_until_answered(
                 lambda: self._acks.client.extend(self._messages, LEASE_S),
                 "cannot extend the leases for a slow client, so its messages may be "
                 "delivered twice",
@@ -81,11 +81,12 @@ class Delivery:
         self._schedule_extension()
 
     async def told(self, arrived: bool) -> None:
-        """Acknowledge the messages if the response has arrived; otherwise return them to their
-        queue. The HTTP server calls this once, when it knows which is the case."""
-        self._timer.cancel()
-        del self._acks.in_flight[self._done]
-        self._done.set_result(None)
+        """Acknowledge the messages if the response has arrived, and otherwise release them. This is
+        the callback by which the HTTP server tells, once, whether it has arrived."""
+        self._extension_timer.cancel()
+        # The response is no longer in flight. Wake the requests that wait for that in `settled`.
+        del self._acks.in_flight[self._arrival_known]
+        self._arrival_known.set_result(None)
         if arrived:
             self._acks.add(self._messages)
         else:
@@ -135,7 +136,7 @@ class Acks:
             batches.setdefault(self._shard_of(message), []).append(message)
         self._waiting = []
         for shard, batch in batches.items():
-            acknowledging = _settle(
+            acknowledging = _send_until_answered(
                 functools.partial(self.client.ack, batch),
                 "cannot acknowledge dequeued messages, so they may be redelivered",
             )
@@ -159,10 +160,11 @@ class Acks:
         await asyncio.shield(self.begin_give_back(messages))
 
     def begin_give_back(self, messages: Messages) -> asyncio.Task[None]:
-        """Start releasing messages of one queue, without a delay, and return the task."""
+        """Start a task that gives back (releases) messages of one queue, and return the task. The
+        messages can be delivered again at once."""
         return self._start(
             self._shard_of(messages[0]),
-            _settle(
+            _send_until_answered(
                 lambda: self.client.release(messages, 0.0, _DISCONNECTED),
                 "cannot return messages to their queue before their leases expire",
                 may_be_stale=True,
@@ -197,7 +199,7 @@ class Acks:
             await asyncio.wait(tasks, timeout=limit_s or _SETTLED_S)
 
 
-async def _settle(
+async def _send_until_answered(
     call: Callable[[], Awaitable[list[Outcome]]], warning: str, may_be_stale: bool = False
 ) -> None:
     """Run an ack, release or extension, and retry it until a node answers.
@@ -222,8 +224,8 @@ async def _settle(
         except RaftnetError as error:
             failure = str(error)
         else:
-            # While the lease cannot have expired, a stale receipt means that an earlier attempt
-            # has succeeded.
+            # Before `leased_until`, the lease cannot have expired. A stale receipt then means that
+            # an earlier attempt has succeeded.
             was_done = may_have_been_executed and clock() < leased_until
             if Outcome.STALE in outcomes and not (was_done or may_be_stale):
                 failure = STALE_MEANING

@@ -27,13 +27,15 @@ def strip_envelopes(messages: Iterable[Message]) -> None:
 
 
 def without_envelope(message: _Inspected) -> _Inspected:
-    """Return an inspected message with only its body. A preview that ends inside its envelope is
-    returned unchanged."""
-    if not message.message.startswith(MARK):
+    """Return an inspected message with only its body."""
+    stored = message.message
+    if not stored.startswith(MARK):
         return message
-    stripped = with_data(message, unwrap(message.message).body)
-    if isinstance(stripped, Listed):  # its `size` must not count the envelope either
-        stripped.size -= len(message.message) - len(stripped.message)
+    body = unwrap(stored).body  # all of `stored`, if that is a preview with an incomplete envelope
+    stripped = with_data(message, body)
+    # The subclass Listed adds attributes to the tuple. Its `size` must not count the envelope.
+    if isinstance(stripped, Listed):
+        stripped.size -= len(stored) - len(body)
     return stripped
 
 

@@ -32,31 +32,34 @@ async def get_job(call: Call) -> Response:
         )
     wait_s = call.given.get("wait", 0.0)
     if not wait_s:
-        # If the message was just dequeued through this process, the job ends with the pending ack.
+        # This process acknowledges a dequeued message a moment later, and only that ends its job.
+        # Wait for such acks, or the job would still seem pending.
         await call.service.acks.settled(shard=call.shard)
     # `data` is the result of a job that is done, or the reason why the job failed.
     state, data = await call.queue.job(job_id).outcome(wait_s)
     job = {"id": job_id, "state": state}
     if state == "done":
         if call.wants_json:
-            return answers.stored(lambda: job | text_object("result", data), len(data))
+            # `stored` sends the lambda's result as JSON. It builds a large one in a thread.
+            return answers.stored(lambda: job | text_object("result", data), size_bytes=len(data))
         return answers.value(data, {})
     if state == "pending":
         progress = await call.queue.job(job_id).progress()
-        attempt, reason, text = progress
+        attempt, reason, summary = progress  # `summary` is a line for people
         headers = {}
-        if text:
-            headers["Progress"] = text.encode("ascii", "backslashreplace").decode()
+        if summary:
+            headers["Progress"] = summary.encode("ascii", "backslashreplace").decode()
         if attempt or reason:
             job["attempt"] = attempt
             job["reason"] = reason
-        if progress.value is not None:
+        if progress.value is not None:  # an extra attribute: what the job's code has last reported
             job["progress"] = progress.value
         if call.wants_json:
             return answers.document(job, 202, headers)
         return answers.line(state, 202, headers)
     if state == "failed":
         reason = printable(data[:_REASON_BYTES_MAX])
+        # The error's one-line text has only the start of the reason. The field `reason` has more.
         raise Problem(409, f"job {job_id} failed: {reason[:200]!r}", state=state, reason=reason)
     raise Problem(
         404,
@@ -73,6 +76,7 @@ async def send_event(call: Call) -> Response:
         raise Problem(400, "the body is empty: send the event's value as JSON, or null")
     await read_document(call)  # only to check that the body is JSON
     # Ignore any Idempotency-Key: it covers only one command, and sending an event may take several.
+    # So make `call.queue` use the plain client, instead of the one that is bound to that key.
     # A retry is safe anyway, because a job refuses a second event with the same name (409).
     call.client = call.service.client
     call.has_key = False

@@ -88,7 +88,7 @@ async def get_key(call: Call) -> Response:
     if item is None:
         raise Problem(
             404,
-            f"there is no key {answers.name_text(key, '/')}; add ?wait=60 to wait for it",
+            f"there is no key {answers.name_text(key, safe='/')}; add ?wait=60 to wait for it",
             headers,
         )
 
@@ -215,7 +215,8 @@ async def _if_match_condition(call: Call, header: str) -> Condition:
     version = versions[0]
     if len(versions) > 1:
         # A write can require only one version. So read the key, and require its current version if
-        # that is in the list. If the key changes in between, the write fails.
+        # that is in the list. If the key changes in between, the write fails. If the current
+        # version is not in the list, keep the first one, so that the write fails too.
         item = await call.service.client.kv_get(call.names["key"])
         current = item.version if item else 0
         if current in versions:
@@ -277,9 +278,10 @@ def _page_objects(page: list[tuple[bytes, int, bytes]], index: int | None) -> li
 async def _text_pieces(
     pages: AsyncIterator[list[tuple[bytes, int, bytes]]],
 ) -> AsyncGenerator[bytes]:
-    """Yield each page of keys as text, with one name per line."""
+    """Yield each page of keys as text, with one name per line. The names are escaped for use in a
+    URL, except for their slashes."""
     async for page in pages:
-        yield "".join([f"{answers.name_text(key, '/')}\n" for key, _, _ in page]).encode()
+        yield "".join([f"{answers.name_text(key, safe='/')}\n" for key, _, _ in page]).encode()
 
 
 _CONFLICT = "version mismatch: `version` and the ETag hold the current version"

@@ -26,28 +26,30 @@ async def execute(call: Call) -> Response:
     """Run the transaction in the JSON body, and return a result for each operation.
     client/transactions.py defines the format."""
     operations, conditions = split_document(await read_document(call))
-    if isinstance(operations, list):  # `execute` below reports any part that has the wrong type
+    if isinstance(operations, list):  # `call.client.execute` reports parts of the wrong type
         for number, operation in enumerate(operations, start=1):
             if isinstance(operation, dict):
                 _check_operation(call, number, operation)
     if len(call.request.body) <= SHORT_BYTES:
         outcomes = await call.client.execute(operations, conditions)
     else:
-        # Calling `execute` encodes the transaction, and awaiting its result sends it. Encoding a
-        # large one is slow, so that step runs in a thread.
+        # Calling `client.execute` encodes the transaction, and awaiting its result sends it.
+        # Encoding a large one is slow, so that step runs in a thread.
         sending = await asyncio.to_thread(call.client.execute, operations, conditions)
         outcomes = await sending
     for outcome in outcomes:
         strip_envelopes(_messages(outcome))  # removes the attributes that SQS stores with a body
-    stored_bytes = sum(map(_data_bytes, outcomes))
-    return answers.stored(lambda: [outcome_object(outcome) for outcome in outcomes], stored_bytes)
+    size_bytes = sum(map(_data_bytes, outcomes))
+    # `answers.stored` sends the lambda's result as JSON. It builds a large one in a thread.
+    return answers.stored(lambda: [outcome_object(outcome) for outcome in outcomes], size_bytes)
 
 
 def _check_operation(call: Call, number: int, operation: dict) -> None:
     """Apply the checks that the operation would get as a separate HTTP request. Raises Problem.
 
-    A dequeue is refused if the browser would hide its response. A configure is refused if it makes
-    a queue its own dead-letter queue. `number` is the operation's position, counted from 1.
+    A dequeue is refused if a web page sent it in "no-cors" mode: the page could not read the
+    response, so the messages would be lost. A configure is refused if it makes a queue its own
+    dead-letter queue. `number` is the operation's position, counted from 1.
     """
     if "dequeue" in operation:
         cors.check_readable(call.request)

@@ -18,7 +18,7 @@ from raftnet.web.api.schemas import LINES, as_json, listed
 from raftnet.web.http.messages import JSON, TEXT, Response
 
 _LARGE_BYTES = 20_000  # formatting a larger entry may take more than a few milliseconds
-_PIECE_BYTES = 100_000
+_PAGE_BYTES = 100_000
 _INDEX_MAX = 10**18 - 1
 _NUMBER = {"type": "integer", "minimum": 1, "maximum": _INDEX_MAX}
 _read_positive = positive(_INDEX_MAX)
@@ -43,7 +43,7 @@ async def _pages(entries: AsyncIterator[Entry]) -> AsyncIterator[list[tuple[Entr
         else:
             page.append((entry, entry_commands(entry)))
         page_bytes += len(entry.payload)
-        if page_bytes > _PIECE_BYTES:
+        if page_bytes > _PAGE_BYTES:
             yield page
             page = []
             page_bytes = 0

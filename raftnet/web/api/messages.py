@@ -84,7 +84,7 @@ async def list_messages(call: Call) -> Response:
     queue = call.queue
     state = given.get("state", "all")
     lists_dead = state == _DEAD
-    dead_queue = await _dead_letter_queue(call, is_needed=lists_dead)
+    dead_queue = await _dead_letter_queue(call, must_exist=lists_dead)
     source = queue
     if lists_dead:  # dead letters are the ready messages of the dead-letter queue
         assert dead_queue is not None
@@ -121,7 +121,9 @@ async def list_messages(call: Call) -> Response:
         objects = [_listed_object(message, now_ms, lists_dead) for message in page]
         return summary | {"messages": objects}
 
-    return answers.stored(make_document, sum(map(_json_bytes, page)), headers)
+    size_bytes = sum(map(_json_size, page))
+    # `answers.stored` sends the document as JSON. It builds a large one in a thread.
+    return answers.stored(make_document, size_bytes, headers)
 
 
 async def get_message(call: Call) -> Response:
@@ -137,7 +139,8 @@ async def get_message(call: Call) -> Response:
         is_dead = queue.name != call.queue.name  # it was found in the dead-letter queue
         return queue_fields | _listed_object(message, now_ms, is_dead) | traceback_field
 
-    return answers.stored(make_document, _json_bytes(message))
+    # `answers.stored` sends the document as JSON. It builds a large one in a thread.
+    return answers.stored(make_document, size_bytes=_json_size(message))
 
 
 async def _traceback(call: Call, queue: AsyncQueue, message: Listed) -> Object:
@@ -181,7 +184,8 @@ async def peek(queue: AsyncQueue, count: int) -> Response:
         return objects
 
     size_bytes = sum([len(message.data) for message in messages])
-    size_bytes += sum(map(_json_bytes, dead_letters.values()))
+    size_bytes += sum(map(_json_size, dead_letters.values()))
+    # `answers.stored` sends the document as JSON. It builds a large one in a thread.
     return answers.stored(make_document, size_bytes)
 
 
@@ -242,10 +246,10 @@ async def _locate(call: Call, message_id: int) -> tuple[AsyncQueue, int, Listed]
     return None
 
 
-async def _dead_letter_queue(call: Call, is_needed: bool = False) -> AsyncQueue | None:
+async def _dead_letter_queue(call: Call, must_exist: bool = False) -> AsyncQueue | None:
     """Return the dead-letter queue of the call's queue.
 
-    Return None if there is none, or if the caller's token may not use it. With `is_needed`, raise
+    Return None if there is none, or if the caller's token may not use it. With `must_exist`, raise
     Problem in those two cases instead.
     """
     configured = (await call.queue.describe()).settings[Setting.DEAD_LETTER]
@@ -254,7 +258,7 @@ async def _dead_letter_queue(call: Call, is_needed: bool = False) -> AsyncQueue 
     grant = call.service.grant  # the rights of the caller's token; None if there are no tokens
     if name and (grant is None or name.startswith(grant.prefix)):
         return call.client.queue(name.decode("utf-8", "surrogateescape"))
-    if not is_needed:
+    if not must_exist:
         return None
     if not name:
         raise Problem(
@@ -279,7 +283,7 @@ def _listed_object(message: Listed, now_ms: int, is_dead: bool) -> Object:
     return fields
 
 
-def _json_bytes(message: Listed) -> int:
+def _json_size(message: Listed) -> int:
     """Estimate the size of a message's JSON object: its body (`message.message`), plus _ROW_BYTES
     for its other fields and for each event in its history."""
     return len(message.message) + _ROW_BYTES * (1 + len(message.history))
@@ -307,9 +311,10 @@ def _read_state(text: str) -> str:
 
 
 async def delete_message(call: Call) -> Response:
-    """Cancel a message of the queue, or one of its dead letters."""
+    """Cancel a message of the queue, or one of its dead letters. With `?running`, cancel it even if
+    a worker is running its job, and stop that job."""
     message_id = _message_id(call)
-    running = _stops_running(call)
+    running = _read_running_flag(call)
     location = await _locate(call, message_id)
     if location:
         queue, _, _ = location
@@ -327,13 +332,13 @@ async def delete_message(call: Call) -> Response:
 async def cancel(call: Call) -> Response:
     """Delete the messages in `?ids=` that are not leased. With `?running`, also stop the jobs that
     are processing the leased ones."""
-    running = _stops_running(call)
+    running = _read_running_flag(call)
     queue, ids = await _selection(call)
     outcomes = await queue.cancel(ids, running=running)
     return _outcomes_response(call, outcomes, "cancelled")
 
 
-def _stops_running(call: Call) -> bool:
+def _read_running_flag(call: Call) -> bool:
     """Return whether a cancel has `?running`, and so also stops jobs that workers are running.
 
     If so, change `call` to ignore its Idempotency-Key. Raises Problem if the queue's name is too

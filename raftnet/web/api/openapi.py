@@ -88,7 +88,7 @@ _RESPONSE_HEADERS: dict[str, tuple[str, Schema]] = {
     ),
     "Applied-Index": ("index of the last log entry that the node had applied", {"type": "integer"}),
 }
-_SCHEMES: dict[str, Schema] = {
+_AUTHENTICATION_SCHEMES: dict[str, Schema] = {
     "bearer": {"type": "http", "scheme": "bearer", "description": "an access token"},
     "basic": {
         "type": "http",
@@ -110,7 +110,7 @@ def document(routes: Iterable[Route], has_tokens: bool = False) -> dict[str, Any
         paths.setdefault(path, {})[route.method.lower()] = operation
     components = {"schemas": COMPONENTS}
     if has_tokens:
-        components["securitySchemes"] = _SCHEMES
+        components["securitySchemes"] = _AUTHENTICATION_SCHEMES
     return {
         "openapi": "3.1.0",
         "info": {
@@ -135,7 +135,8 @@ def _security(route: Route) -> dict[str, Any]:
         description += "."
     else:
         description += " and no prefix."
-    return {"security": [{name: []} for name in _SCHEMES], "description": description}
+    security: list[dict[str, list[str]]] = [{scheme: []} for scheme in _AUTHENTICATION_SCHEMES]
+    return {"security": security, "description": description}
 
 
 def _operation(route: Route) -> dict[str, Any]:
@@ -144,11 +145,12 @@ def _operation(route: Route) -> dict[str, Any]:
     parameters += [_query_parameter(parameter) for parameter in route.parameters]
     parameters += _header_parameters(route)
     responses = {}
-    for status, answer in sorted(route.answers.items()):
-        responses[str(status)] = _response(status, answer)
+    for status, documented_response in sorted(route.answers.items()):
+        responses[str(status)] = _response(status, documented_response)
     responses["default"] = {"description": "the request was refused or failed", "content": _PROBLEM}
+    handler = route.answer
     operation: dict[str, Any] = {
-        "operationId": route.answer.__name__,
+        "operationId": handler.__name__,
         "summary": route.text,
         "parameters": parameters,
         "responses": responses,

@@ -128,7 +128,8 @@ def short(text: str) -> bytes:
 
 def read_name(text: str) -> str:
     """Check that a text has 1 to 255 bytes, and return it."""
-    if not short(text):
+    encoded = short(text)  # raises if the text is too long
+    if not encoded:
         raise MalformedError(
             f"the value is empty: pass 1 to {_TEXT_MAX} bytes, or omit the parameter"
         )

@@ -110,9 +110,12 @@ def _refusal_problem(error: RefusedError) -> Problem:
 
 def _state_problem(error: StateRefusedError) -> Problem:
     """Return the Problem for a command that the current state of a queue or key forbids."""
-    status = error.reason  # in an aborted transaction, the status of the step that failed
+    # `status` is raftnet's own Status, which OF_STATUS maps to an HTTP status. If a transaction was
+    # aborted, use the Status of the step that failed, which is in `error.reason`.
+    status = error.reason
     if status is None:
         status = error.status
+    # The library gives every StateRefusedError a Status.
     assert status is not None, "the library gives each of these one"
     members: dict[str, Any] = {"code": describe_number(Status, status).upper()}
     for name in ("position", "limit", "version"):

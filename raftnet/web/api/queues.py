@@ -75,10 +75,12 @@ async def configure_queue(call: Call) -> Response:
             f"{error} (PUT changes the queue's settings; to enqueue a message, use POST)"
         ) from error
     settings = _read_settings(document)
+    # The client may have copied the dead-letter queue's name from a response, which escapes bytes
+    # that are not UTF-8. To recognize such a name, this may read the current settings.
     await _unescape_dead_letter(call, settings)
-    check_another(call, settings.get("dead_letter"))
+    check_another(call, settings.get("dead_letter"))  # raises if that is this queue itself
     name = call.queue.name
-    # For the response: each setting's number and value, in the form that the cluster stores.
+    # For the response, convert each setting to the pair that the cluster stores: (id, value).
     changed = dict(setting_value(setting, value) for setting, value in settings.items())
     await call.queue.configure(**settings)
     return answers.document(settings_object(changed, name))
@@ -130,9 +132,10 @@ async def purge_queue(call: Call) -> Response:
 
 async def list_queues(call: Call) -> Response:
     """List the queues that the query selects."""
-    # If all names with the prefix are on one shard, wait only for the acks of that shard.
-    subject = subject_of_prefix(call.given.get("prefix", b""))
-    await call.service.acks.settled(shard=shard_of(call.client, subject))
+    # Find the shard that holds all names with the prefix. It is 0 if they may be on any shard, and
+    # `settled` then waits for the acks of all shards.
+    shard = shard_of(call.client, subject_of_prefix(call.given.get("prefix", b"")))
+    await call.service.acks.settled(shard=shard)
     pages = _pages(call)
     if call.wants_json:
         return await answers.pieces(answers.json_list(_object_pages(pages)), JSON)

@@ -197,8 +197,11 @@ def _decode_query_part(text: str) -> str:
 
 
 def read_query(route: Route, query: str) -> dict[str, Any]:
-    """Return the parsed query parameters by name. Raises Problem for an invalid value and, except
-    in a GET or HEAD request, for a name that the route does not know."""
+    """Return the parsed query parameters by name. Raises Problem for an invalid value.
+
+    A name that the route does not know also raises Problem. Only a GET route, which changes
+    nothing, ignores such a name.
+    """
     given: dict[str, Any] = {}
     if not query:
         return given

@@ -82,6 +82,8 @@ def _word_setting(setting: str) -> Schema:
 
 def _time_schema(longest_ms: int) -> Schema:
     """Return the schema of a time: a number of seconds, or a text such as "5m"."""
+    # The pattern covers only some of the texts that the server accepts: 1 to 59 units, without the
+    # multiples of 10. It does not depend on `longest_ms`.
     return {
         "anyOf": [
             {"type": "number", "minimum": 0, "maximum": longest_ms / 1000},
@@ -93,7 +95,7 @@ def _time_schema(longest_ms: int) -> Schema:
 _DELAY = _time_schema(MachineConfig().delay_ms_max)
 _TTL = _time_schema(MachineConfig().ttl_ms_max)
 # The settings that a request may give a queue.
-_GIVEN: dict[str, Schema] = {
+_SETTINGS_BY_OPTION: dict[str, Schema] = {
     "dead_letter": {"type": ["string", "null"], "maxLength": WireConfig().queue_name_bytes_max},
     "delivery_limit": _U64,
     "ttl": _TTL,
@@ -117,15 +119,15 @@ _GIVEN: dict[str, Schema] = {
 }
 
 
-def _given_as_fields() -> dict[str, Schema]:
-    """Return the schemas of a queue's settings, for a request that names them as responses do.
+def _settings_by_field() -> dict[str, Schema]:
+    """Return the schemas of a queue's settings, by their field names in responses.
 
-    _GIVEN has the schemas under the usual names. Responses use other names and units: for example,
-    `ttl_ms` in milliseconds instead of `ttl` in seconds.
+    A request may name a setting like an option of `configure`, such as `ttl` in seconds. It may
+    also name it like a field of a response, such as `ttl_ms` in milliseconds.
     """
     fields: dict[str, Schema] = {}
     for name, setting in NAMES.items():  # such as "ttl" and Setting.TTL_MS
-        schema = _GIVEN[name]
+        schema = _SETTINGS_BY_OPTION[name]
         if setting in TIMES:
             if schema is _TTL:  # each time has the maximum of either a TTL or a delay
                 longest_ms = MachineConfig().ttl_ms_max
@@ -133,15 +135,16 @@ def _given_as_fields() -> dict[str, Schema]:
                 longest_ms = MachineConfig().delay_ms_max
             schema = {"type": "number", "minimum": 0, "maximum": longest_ms}
         fields[setting.name.lower()] = schema
+    # Replace the schema that the loop has copied from the option `rate`, which is per second.
     fields["rate_per_day"] = _NUMBER | {"maximum": RATE_MAX * DAY_S}
     return fields
 
 
 # The three ways in which a request may name the settings.
 _SPELLINGS = (
-    _GIVEN,
-    {name.replace("_", "-"): schema for name, schema in _GIVEN.items()},
-    _given_as_fields(),
+    _SETTINGS_BY_OPTION,
+    {name.replace("_", "-"): schema for name, schema in _SETTINGS_BY_OPTION.items()},
+    _settings_by_field(),
 )
 
 # The parts of a transaction, as `execute` takes them (client/transactions.py).
