@@ -82,13 +82,15 @@ class Callers:
         self.own_fault = ""  # why the nodes refuse the process's own credential; "" if they do not
         self._own = own
         self._router = router
+        # A Redials limits how many watches reconnect to one node at a time. The callers' watches
+        # share one, and the watch of the process's own credential has a separate one.
         self._own_watch = TokenWatch(own.client.endpoint, Redials())
         self._redials = Redials()
         self._last_warning = ""
-        self._known: OrderedDict[str, Caller] = OrderedDict()  # least recently used first
-        self._checks: dict[str, asyncio.Task[Caller | None]] = {}  # running checks, by token
+        self._callers_by_last_use: OrderedDict[str, Caller] = OrderedDict()  # oldest first
+        self._running_checks: dict[str, asyncio.Task[Caller | None]] = {}  # by token
         self._check_slots = asyncio.Semaphore(_CHECKED_MAX)
-        self._closing: set[asyncio.Task[None]] = set()
+        self._closing_services: set[asyncio.Task[None]] = set()  # one task for each dropped caller
 
     async def __aenter__(self) -> Self:
         self._maintain()
@@ -97,20 +99,20 @@ class Callers:
     async def __aexit__(self, *_: object) -> None:
         self._timer.cancel()
         self._own_watch.close()
-        for check in self._checks.values():
+        for check in self._running_checks.values():
             check.cancel()
-        for token in list(self._known):
+        for token in list(self._callers_by_last_use):
             self.drop(token)
-        await asyncio.gather(*self._closing)
+        await asyncio.gather(*self._closing_services)
 
     def known(self, token: str) -> Caller | None:
         """Return the token's caller if the nodes have accepted the token and still do. Otherwise
         forget the token and return None."""
-        caller = self._known.get(token)
+        caller = self._callers_by_last_use.get(token)
         if caller is None or not caller.is_valid:
             self.drop(token)
             return None
-        self._known.move_to_end(token)
+        self._callers_by_last_use.move_to_end(token)
         caller.used_at = clock()
         return caller
 
@@ -122,15 +124,15 @@ class Callers:
         caller = self.known(token)
         if caller is not None:
             return caller
-        if token not in self._checks:
-            if len(self._checks) >= _WAITING_MAX:
+        if token not in self._running_checks:
+            if len(self._running_checks) >= _WAITING_MAX:
                 raise _too_many_checks()
-            self._checks[token] = asyncio.create_task(self._check(token))
-            self._checks[token].add_done_callback(_retrieve_exception)
-        return await asyncio.shield(self._checks[token])
+            self._running_checks[token] = asyncio.create_task(self._check(token))
+            self._running_checks[token].add_done_callback(_retrieve_exception)
+        return await asyncio.shield(self._running_checks[token])
 
     async def _check(self, token: str) -> Caller | None:
-        """Ask the nodes about the token, and return its caller or None.
+        """Ask the nodes about the token. Return its caller, or None if they refuse the token.
 
         Only a few checks run at a time. Raises Problem (503) if this one cannot start in CHECK_S.
         """
@@ -141,7 +143,7 @@ class Callers:
         except TimeoutError:
             raise _too_many_checks() from None
         finally:
-            del self._checks[token]
+            del self._running_checks[token]  # `check` has registered this task there
 
     async def _ask_nodes(self, token: str) -> Caller | None:
         """Return a new caller if the nodes accept the token, or None if they refuse it. Raises
@@ -175,7 +177,7 @@ class Callers:
                 elif not watch.is_locked_out:  # no verdict, and not because of a wrong pin
                     is_unreachable = True
             finally:
-                if token not in self._known:  # otherwise the new caller keeps the watch
+                if token not in self._callers_by_last_use:  # else the new caller keeps the watch
                     watch.close()
 
         if is_unreachable:
@@ -190,8 +192,12 @@ class Callers:
         )
 
     def _add(self, token: str, watch: TokenWatch) -> Caller:
-        """Create and return the caller of an accepted token. Raises Problem if there is no room."""
-        if len(self._known) >= CALLERS_MAX:
+        """Create and return the caller of an accepted token.
+
+        If there are too many callers, drop an idle one. `_longest_idle_token` raises Problem if
+        none is idle.
+        """
+        if len(self._callers_by_last_use) >= CALLERS_MAX:
             self.drop(self._longest_idle_token())
         assert watch.grant is not None
         # The scope keeps this token's Idempotency-Keys apart from those of other tokens. It is made
@@ -201,17 +207,17 @@ class Callers:
             scope = ""
         else:
             scope = f"{token_id:016x}"
-        # Give the new client this process's map of the shards, if there is one.
-        endpoint = replace(watch.endpoint, store=self._own.client.store_endpoint.store)
-        client = AsyncClient(endpoint, nobody=stay_silent)  # it logs no outages
+        shard_map_and_age = self._own.client.store_endpoint.store  # None without shards
+        endpoint = replace(watch.endpoint, store=shard_map_and_age)
+        client = AsyncClient(endpoint, nobody=stay_silent)  # no warning if no node is reachable
         service = self._own.for_token(client, watch.grant, scope)
-        caller = self._known[token] = Caller(watch, service, self._router)
+        caller = self._callers_by_last_use[token] = Caller(watch, service, self._router)
         return caller
 
     def _longest_idle_token(self) -> str:
         """Return the least recently used token that has no request in flight. Raises Problem if
         there is none."""
-        for token, caller in self._known.items():
+        for token, caller in self._callers_by_last_use.items():  # least recently used first
             if not caller.requests:
                 return token
         raise Problem(
@@ -223,15 +229,15 @@ class Callers:
 
     def drop(self, token: str) -> None:
         """Forget a token, and end its streams and waits."""
-        caller = self._known.pop(token, None)
+        caller = self._callers_by_last_use.pop(token, None)
         if caller is not None:
             caller.is_closed = True
             caller.watch.close()
             for stream in caller.streams:
                 stream.cancel()
             closing = asyncio.create_task(_close_service(caller.service))
-            self._closing.add(closing)
-            closing.add_done_callback(self._closing.discard)
+            self._closing_services.add(closing)
+            closing.add_done_callback(self._closing_services.discard)
 
     @property
     def _nodes(self) -> list[str]:
@@ -245,7 +251,7 @@ class Callers:
         self._timer = asyncio.get_running_loop().call_later(_MAINTAIN_S, self._maintain)
         nodes = self._nodes
         now = clock()
-        for token, caller in list(self._known.items()):
+        for token, caller in list(self._callers_by_last_use.items()):
             if caller.requests:  # a request in flight counts as use
                 caller.used_at = now
             if caller.is_valid and now < caller.used_at + _IDLE_S:

@@ -2,8 +2,8 @@
 
 Any page may send a form to any address that its visitor can reach, and a host name under the page's
 control may resolve to this machine (DNS rebinding). Browsers say which page sends a request
-(Origin, Sec-Fetch-Site), and which host name it used (Host). Only host names are compared, never
-ports or schemes, because `docker -p`, `ssh -L` and proxies change those.
+(Origin, Sec-Fetch-Site), and which host name it used (Host). A host is accepted by its name alone,
+because `docker -p`, `ssh -L` and proxies change ports and schemes.
 
 A request's `head` is its request line and headers. A *Problem* is a raised error response.
 
@@ -20,7 +20,7 @@ from raftnet.web.api import cors
 from raftnet.web.auth.tokenheader import is_basic
 from raftnet.web.http.messages import Problem, Request
 
-_ACCEPTED_HOSTS_MAX = 100
+_CACHED_HOSTS_MAX = 100
 _READ_METHODS = ("GET", "HEAD", "OPTIONS")
 _ORIGIN = re.compile(
     r"[a-z][a-z0-9+.-]*://(\[[0-9a-f:.]+\]|[\w.-]+)(:[0-9]{1,5})?", re.ASCII | re.IGNORECASE
@@ -31,8 +31,8 @@ ALLOW = "--allowed-host"
 class Guard:
     """Checks each request's sender before the request is routed.
 
-    - `listens_here`: the process listens only on loopback, so any other host name is *foreign*,
-      which means that it is refused.
+    - `listens_here`, stored as `_is_loopback_only`: the process listens only on loopback. A host
+      name that is not a loopback name is then *foreign*, which means that it is refused.
     - `allowed`: host names that never count as foreign (`--allowed-host`).
     - `is_read_only`: requests that change data are refused.
     - `has_tokens`: callers need a token.
@@ -49,7 +49,9 @@ class Guard:
         self._is_read_only = is_read_only
         self._is_loopback_only = listens_here
         self._allowed_names = {name_of(host) for host in allowed}
-        self._accepted_hosts = {""}  # a cache of the Host headers that have passed the check
+        # The Host headers that have passed the check. "" is a request without that header, which
+        # cannot come from a browser.
+        self._checked_hosts_cache = {""}
 
     def check(self, head: Request) -> None:
         """Raise Problem if another site may have caused the request, or if the request writes and
@@ -62,13 +64,13 @@ class Guard:
         """Raise Problem if another site may have caused the request."""
         headers = head.headers
         host = headers.get("host", "")
-        if host not in self._accepted_hosts:
+        if host not in self._checked_hosts_cache:
             self._check_host(host)
         if "origin" in headers:
-            is_allowed = self._check_origin(headers["origin"], name_of(host))
-            # A page on an `--allowed-host` that does not use the browser's Basic login has to send
-            # a token of its own. It cannot misuse the visitor's rights, so it may be on any site.
-            if is_allowed and self._has_tokens and not is_basic(head):
+            page_host = self._check_origin(headers["origin"], name_of(host))
+            # Skip the cross-site check for a page on an `--allowed-host`, unless it uses the
+            # browser's Basic login. It must send its own token, so it cannot misuse the visitor's.
+            if page_host in self._allowed_names and self._has_tokens and not is_basic(head):
                 return
         self._check_site(head)
 
@@ -86,7 +88,8 @@ class Guard:
         """Raise Problem if the request comes from a page of another site.
 
         With tokens, also refuse a page of the same site but another origin (such as another port),
-        if it writes or uses the browser's Basic login.
+        if it writes or uses the browser's Basic login. A page on an `--allowed-host` that sends a
+        Bearer token is exempt: `check_sender` does not call this method for it.
         """
         headers = head.headers
         site = headers.get("sec-fetch-site")
@@ -121,15 +124,14 @@ class Guard:
                 f"the host name {name:.255} is not allowed: use localhost, or start "
                 f"the web process with {ALLOW} {name:.255} if a proxy sends that name",
             )
-        if len(self._accepted_hosts) < _ACCEPTED_HOSTS_MAX:
-            self._accepted_hosts.add(host)
+        if len(self._checked_hosts_cache) < _CACHED_HOSTS_MAX:
+            self._checked_hosts_cache.add(host)
 
-    def _check_origin(self, origin: str, host: str) -> bool:
-        """Check the Origin header, which names the page that sent the request.
+    def _check_origin(self, origin: str, host: str) -> str:
+        """Check the Origin header, and return the host name of the page that sent the request.
 
-        Return True if the page is on an `--allowed-host`, and False if it is accepted because it is
-        on this server's own host. Raise Problem for any other page. `host` is the name in the
-        request's Host header.
+        Raises Problem unless the page is on an `--allowed-host` or on this server's own host.
+        `host` is the name in the request's Host header.
         """
         match = _ORIGIN.fullmatch(origin)
         if match is None:  # "null" too, which browsers send for files and sandboxed frames
@@ -140,9 +142,9 @@ class Guard:
             )
         name = name_of(match[1])
         if name in self._allowed_names:
-            return True
+            return name
         if is_loopback(name) and (self._is_loopback_only or is_loopback(host)):
-            return False  # a page on this machine is not foreign
+            return name  # a page on this machine is not foreign
         # A process that listens only on loopback accepts no other page. Any other process accepts a
         # page on the host that the request was sent to.
         if not name or self._is_loopback_only or name != host:
@@ -152,7 +154,7 @@ class Guard:
                 "page is yours and on the same site, start the web process with "
                 f"{ALLOW} {name:.255}",
             )
-        return False
+        return name
 
 
 def _is_of_other_origin(head: Request) -> bool:
@@ -160,7 +162,8 @@ def _is_of_other_origin(head: Request) -> bool:
     headers = head.headers
     if "sec-fetch-site" in headers:
         return headers["sec-fetch-site"] != "same-origin"
-    # Browsers omit Sec-Fetch-Site over plain HTTP, except to localhost. So compare Origin and Host.
+    # Browsers omit Sec-Fetch-Site over plain HTTP, except to localhost. So compare Origin and Host,
+    # including their ports: a page on another port has another origin.
     if "origin" not in headers:
         return False
     _, _, origin_host = headers["origin"].partition("://")

@@ -66,22 +66,24 @@ class TokenDispatcher:
             raise self._refusal(head, unauthorized(head, REFUSED))
         return caller
 
-    def _begin(self, head: Request, token: str, first_caller: Caller) -> Work:
+    def _begin(self, head: Request, token: str, caller_at_start: Caller) -> Work:
         """Route the request, and wrap its handler in checks that the token is still valid."""
-        work = first_caller.api.begin(head)
+        work = caller_at_start.api.begin(head)
 
         async def answer(request: Request) -> Response:
             # While the body arrived, the token may have been revoked, or its caller replaced.
             caller = await self._authenticate(head, token)
-            task = caller.note_request()  # the current task, which also sends the response
-            if caller is first_caller:
+            # Count this request as in flight. `task` is the current task, which sends the response.
+            task = caller.note_request()
+            if caller is caller_at_start:
                 response = await work.answer(request)
             else:  # `work` would use the client of the old caller, which is closed
                 response = await caller.api.begin(head).answer(request)
 
             is_stream = not isinstance(response.body, bytes)
             # Only the leader's clock decides on expiry. If just a follower thinks that the token
-            # has expired, keep the token, and answer 503 instead of 401.
+            # has expired, keep the token, and answer 503 instead of 401. A client can ask for a
+            # particular follower with `?node=`.
             if (
                 response.status == 401
                 and isinstance(response.body, bytes)
@@ -118,7 +120,8 @@ class TokenDispatcher:
         if not fault:
             health = await self._health()
             if not health.serves:
-                if self._observer.shard:  # a shard's number, or 0 if the cluster is not sharded
+                is_sharded = bool(self._observer.shard)
+                if is_sharded:  # the health check has tried each shard that `--servers` lists
                     fault = "no listed shard is serving"
                 else:
                     fault = "no leader is available"
@@ -127,6 +130,6 @@ class TokenDispatcher:
             response = answers.line(fault, 503)
         else:
             response = answers.line("ok", 200)
-        response.headers = ALWAYS | response.headers
+        response.headers = ALWAYS | response.headers  # adds the headers that every response has
         self._requests[f"GET {HEALTH}", response.status] += 1
         return response

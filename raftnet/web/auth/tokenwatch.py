@@ -31,7 +31,7 @@ from raftnet.wire.auth import Grant
 CHECK_S = 10.0  # the time limit for the first answer of any node
 _AFTER_ACCEPTANCE_S = 0.2  # after one node has accepted a token, others may still refuse it
 _AFTER_DISPUTE_S = 1.0  # after one node did not know a token, others may still accept it
-_UNKNOWN = "is unknown to this cluster"  # part of the refusal of a node that never had the token
+_UNKNOWN_TOKEN_TEXT = "is unknown to this cluster"  # in the error of a node that never had it
 _REDIAL_S = 0.5
 _HOLD_S = 60.0  # an idle connection can die unnoticed, so it is renewed
 _REDIALS_MAX = 2  # concurrent redials to one node, or its restart would cause a storm of them
@@ -168,9 +168,11 @@ class TokenWatch:
         try:
             connection = await dial(self.endpoint.only(address), CHECK_S)
         except (OSError, RaftnetError) as error:
+            # Expiry by a follower's clock is an ExpiredHereError. That is no RefusedError, so it
+            # is only recorded.
             outcome = type(error)
             if isinstance(error, RefusedError) and error.code == ErrorCode.UNAUTHENTICATED:
-                if _UNKNOWN in str(error):  # the node never had the token, which is not final
+                if _UNKNOWN_TOKEN_TEXT in str(error):  # disputed, which is not final
                     outcome = _UnknownTokenError
                 else:
                     self._is_refused = True
@@ -184,7 +186,8 @@ class TokenWatch:
         """Keep the idle connection open until the node ends it, or for at most _HOLD_S.
 
         A node that ends the connection because the token was revoked or has expired says so in a
-        last frame. The token is then marked as refused.
+        last frame. The token is then marked as refused. Expiry by a follower's clock has another
+        error code, which `revocation` ignores.
         """
         with contextlib.closing(connection):
             try:
@@ -196,6 +199,7 @@ class TokenWatch:
                 return  # an idle connection can die unnoticed, so the caller renews it
             except (OSError, RaftnetError):
                 pass
+        # Whatever ended the connection, this node no longer counts as accepting the token.
         self._record_outcome(connection.address, ConnectionError)
         await asyncio.sleep(_REDIAL_S)
 
