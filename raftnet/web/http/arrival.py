@@ -40,7 +40,8 @@ class Arrival:
     """The wait for one answer that was completely written to the socket.
 
     The future `result` becomes True once the answer has arrived. It becomes False if the connection
-    fails, or makes no progress for `unread_s`. `room` supplies the server's limits and its clock.
+    fails, or makes no progress for `unread_s`. `room` is the state that all connections of the
+    server share, including its limits and its clock for timeouts.
     """
 
     def __init__(self, transport: asyncio.Transport, room: Room) -> None:
@@ -51,8 +52,8 @@ class Arrival:
         self._room = room
         self._unacknowledged: int | None = None  # bytes, at the last check; None if unknown
         self._deadline = room.now + room.limits.unread_s
-        self._written_at = self._loop.time()
-        self._has_sent_more = self._has_closed = False
+        self._written_at = self._loop.time()  # exact, whereas `room.now` advances only in steps
+        self._client_has_sent_more = self._client_has_closed = False
         self._timer = self._loop.call_later(_FIRST_CHECK_S, self._poll, _FIRST_CHECK_S)
 
     @property
@@ -63,8 +64,8 @@ class Arrival:
 
     def update(self, has_sent_more: bool, has_closed: bool) -> None:
         """Note what the client has done since its request, and check the socket."""
-        self._has_sent_more = has_sent_more
-        self._has_closed = has_closed
+        self._client_has_sent_more = has_sent_more
+        self._client_has_closed = has_closed
         self._check()
 
     def connection_lost(self) -> None:
@@ -108,8 +109,8 @@ class Arrival:
         A client that closed before the answer came responds with a reset. So a close counts only
         once _RESET_S has passed since the write, which is enough time for that reset to arrive.
         """
-        return self._has_sent_more or (
-            self._has_closed and self._loop.time() >= self._written_at + _RESET_S
+        return self._client_has_sent_more or (
+            self._client_has_closed and self._loop.time() >= self._written_at + _RESET_S
         )
 
     def _finish(self, arrived: bool) -> None:

@@ -53,7 +53,7 @@ class ChunkedBody(Body):
     """
 
     def __init__(self, bytes_max: int) -> None:
-        super().__init__(0)
+        super().__init__(length=0)  # no bytes are missing until a size line announces a chunk
         self._bytes_max = bytes_max
         # Begin with a CR LF, so that the first size line looks like all others.
         self._partial_line = b"\r\n"
@@ -82,7 +82,7 @@ class ChunkedBody(Body):
                 return None
             match = _match_size_line(data, offset)
             if match is None or match.end() - offset > _LINE_BYTES_MAX:
-                self._await_size_line(data[offset:])
+                self._keep_partial_size_line(data[offset:])
                 return None
             chunk_size = int(match[1], 16)
             offset = match.end()
@@ -97,10 +97,10 @@ class ChunkedBody(Body):
                 self._trailer_bytes = 0
         return self._skip_trailer(data, offset)
 
-    def _await_size_line(self, partial: bytes) -> None:
+    def _keep_partial_size_line(self, partial: bytes) -> None:
         """Keep an incomplete size line for the next `feed`. Raises Problem if it is malformed."""
-        # It must begin with the previous chunk's CR LF, as far as that has arrived. A later LF
-        # means that the line is complete, but was not recognized as a size line.
+        # It must begin with CR LF, as far as that has arrived. `__init__` supplies the CR LF of the
+        # first line. A later LF means that the line is complete, but is not a valid size line.
         starts_with_line_end = b"\r\n".startswith(partial[:2])
         if not starts_with_line_end or b"\n" in partial[2:] or len(partial) > _LINE_BYTES_MAX:
             raise _bad_chunk()

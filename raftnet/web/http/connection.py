@@ -111,7 +111,7 @@ class Connection(asyncio.BufferedProtocol):
             else:
                 self.refuse(problem)
         else:
-            self._become_idle()
+            self._await_next_request()
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Clean up after either side has closed the connection."""
@@ -139,15 +139,16 @@ class Connection(asyncio.BufferedProtocol):
         if phase is _IDLE:
             self._read_request(data)
         elif phase is _HEAD:
-            self._read_request(self._ahead + data)
+            self._read_request(self._ahead + data)  # in this phase, `_ahead` has the partial head
         elif phase is _BODY:
             self._read_body(data)
         elif phase is _ANSWER:
             self._ahead += data  # a pipelined request
-            # New input may confirm that the client has received the current response.
+            # Tell `_out` that more input has come. That may confirm that the client has received
+            # the current response.
             self._out.has_more = True
             self._out.check_arrival()
-            # Pause reading, unless that has already happened, if too much input is buffered.
+            # Pause reading if too much input is buffered. The flag `_reads` is False in a pause.
             if self._reads and len(self._ahead) > self._room.limits.ahead_bytes_max:
                 self._reads = False
                 self._transport.pause_reading()
@@ -252,7 +253,8 @@ class Connection(asyncio.BufferedProtocol):
             )
             work = refusing(_internal_error(), {})
         self._room.idle.pop(self, None)  # the connection is no longer idle
-        if not isinstance(work, Work):  # a future: buffer all input, and come back when it is done
+        if not isinstance(work, Work):  # a future: come back when it is done
+            # Until then, behave as during an answer: only buffer input, and never time out.
             self._phase = _ANSWER
             self._deadline = inf
             self._ahead = after_head
@@ -270,19 +272,21 @@ class Connection(asyncio.BufferedProtocol):
     def _start_late(self, head: Head, work: asyncio.Future[Work]) -> None:
         """Start a request whose Work was not known at once, for example because its token had to be
         checked. This is called when the future `work` is done."""
-        if work.cancelled():
-            self.give_way()  # aborts the connection
+        if work.cancelled():  # for example, because the process is stopping
+            self._transport.abort()
         elif self._transport.is_closing():
             work.exception()  # retrieve any exception, or asyncio would log it
         else:
             self._resume_reading()
-            self._start(head, self._ahead, lambda _: work.result())
+            after_head = self._ahead  # all input since the head, including any body
+            # In place of the application's `begin`, pass a function that returns the known Work.
+            self._start(head, after_head, lambda _: work.result())
 
     def _resume_reading(self) -> None:
         """Resume reading, if it was paused."""
-        if not self._reads:
+        if not self._reads:  # this flag is False during a pause
             self._reads = True
-            if not self._out.ended:
+            if not self._out.ended:  # once the client has closed its side, there is nothing to read
                 self._transport.resume_reading()
 
     def _await_head(self, data: bytes) -> None:
@@ -292,7 +296,7 @@ class Connection(asyncio.BufferedProtocol):
             self._phase = _HEAD
             self._deadline = self._room.now + self._room.limits.head_s
             self._room.idle.pop(self, None)
-        if self._out.ended:
+        if self._out.ended:  # the client has closed its side, so the rest will never come
             self.refuse(_incomplete())
 
     def _begin_body(self, data: bytes, head: Head, work: Work) -> None:
@@ -300,7 +304,7 @@ class Connection(asyncio.BufferedProtocol):
 
         A small body is read even if the request is refused, so that the connection can continue.
         """
-        length = head.length
+        length = head.length  # CHUNKED is -1, so a chunked body always reaches the last branch
         limits = self._room.limits
         refusal = work.refusal  # the error, if the request was refused because of its head
         if refusal is not None:
@@ -346,7 +350,7 @@ class Connection(asyncio.BufferedProtocol):
             self._ahead = after_body
             self._body = None
             self._start_answer(head, work, _with_body(head.request, body.take()))
-        elif self._out.ended:
+        elif self._out.ended:  # the client has closed its side, so the rest will never come
             self.refuse(_incomplete())
         else:
             # Extend the time limit for each byte received, so that only a slow upload times out.
@@ -452,10 +456,10 @@ class Connection(asyncio.BufferedProtocol):
             data = self._ahead
             self._ahead = b""
             self._read_request(data)
-        if self._phase is _IDLE:  # no pipelined request has started
-            self._become_idle()
+        if self._phase is _IDLE:  # no pipelined request has changed the phase
+            self._await_next_request()  # starts the idle timeout
 
-    def _become_idle(self) -> None:
+    def _await_next_request(self) -> None:
         """Wait for the next request, or close the connection if the client has closed its side."""
         room = self._room
         if self._out.ended:

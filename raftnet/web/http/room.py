@@ -54,29 +54,29 @@ class Room:
 
     def __init__(self, limits: Limits) -> None:
         self.limits = limits
-        self.heads = Heads()
+        self.heads = Heads()  # formats the status line and headers of responses
         self.buffer = memoryview(bytearray(limits.read_bytes_max))
         self.now = 0.0
-        self._last_look = time.monotonic()
+        self._last_tick = time.monotonic()
         self.is_stopping = False
-        self.empty = asyncio.Event()
+        self.empty = asyncio.Event()  # set while there is no connection
         self.empty.set()
         self.connections: set[Connected] = set()
         self.idle: dict[Connected, None] = {}
         self._slow_readers: dict[Unread, None] = {}
-        self._body_bytes = 0  # the counted bodies of all requests in flight
+        self._body_bytes = 0  # of all requests in flight whose body exceeds `small_body_bytes`
         self._unread_bytes = 0
-        self.look()
+        self.look()  # the clock's first tick, which also sets the Date header
 
     def look(self) -> None:
-        """Advance `now`, and update the Date header. The server calls this every `look_s` seconds.
+        """Advance the clock `now` by one tick. The server calls this every `look_s` seconds.
 
         A much longer gap means that the process was suspended, so at most twice `look_s` is added.
         """
         real_now = time.monotonic()
-        self.now += min(real_now - self._last_look, 2 * self.limits.look_s)
-        self._last_look = real_now
-        self.heads.set_time(time.time())
+        self.now += min(real_now - self._last_tick, 2 * self.limits.look_s)
+        self._last_tick = real_now
+        self.heads.set_time(time.time())  # for the Date header of the next responses
 
     # --- connection slots
 
@@ -88,7 +88,7 @@ class Room:
         """
         is_full = len(self.connections) >= self.limits.connections_max and not self._evict_idle()
         self.connections.add(client)
-        self.empty.clear()
+        self.empty.clear()  # an Event that is set only while there is no connection
         if is_full:
             raise Problem(
                 503,

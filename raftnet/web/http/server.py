@@ -39,7 +39,7 @@ class HttpServer:
         self._room = Room(limits or Limits())
         self._begin = begin
         self._listeners: list[asyncio.Server] = []
-        self._timer = self._loop.call_later(self._room.limits.look_s, self._look)
+        self._timer = self._loop.call_later(self._room.limits.look_s, self._check_time_limits)
 
     async def listen(self, host: str, port: int) -> tuple[str, int]:
         """Listen on one more address, and return the bound host and port. Port 0 picks a free port.
@@ -68,12 +68,12 @@ class HttpServer:
             return connection
         return self._wrap(connection)
 
-    def _look(self) -> None:
+    def _check_time_limits(self) -> None:
         """Advance the clock and check the time limits of all connections, every `look_s`."""
         self._room.look()
         for connection in tuple(self._room.connections):
             connection.look()
-        self._timer = self._loop.call_later(self._room.limits.look_s, self._look)
+        self._timer = self._loop.call_later(self._room.limits.look_s, self._check_time_limits)
 
     async def close(self) -> None:
         """Stop listening, and end all connections.
@@ -85,8 +85,10 @@ class HttpServer:
         room.is_stopping = True
         for server in self._listeners:
             server.close()
+        # First let the event loop read the input that has already arrived. That takes two turns,
+        # because in the first one this task resumes before the sockets are read.
         for _ in range(2):
-            await asyncio.sleep(0)  # first let the loop read the input that has already arrived
+            await asyncio.sleep(0)
         for harshly in (False, True):  # the second round also cancels the remaining requests
             for connection in tuple(room.connections):
                 connection.stop(harshly)
@@ -95,6 +97,6 @@ class HttpServer:
             except TimeoutError:
                 continue
             break
-        for connection in tuple(room.connections):
-            connection.give_way()  # aborts it
+        for connection in tuple(room.connections):  # abort those that are still open
+            connection.give_way()
         self._timer.cancel()
