@@ -63,13 +63,13 @@ if TYPE_CHECKING:
     from raftnet.web.renewal import ServedCertificate
 
 _PROGRAM = WEB_COMMAND.removeprefix("python3 tools/")
-_HOST = "127.0.0.1"
-_HOST_6 = "::1"
+_LOOPBACK_V4 = "127.0.0.1"
+_LOOPBACK_V6 = "::1"
 _PORT = 8080
 _THREADS_MAX = 1_000  # a DNS lookup may block one thread for half a minute
 # File descriptors that are not available for HTTP connections:
 _OWN_DESCRIPTORS = 100  # for the process's client, its log, and connections that are refused
-_CALLER_DESCRIPTORS = 6 * CALLERS_MAX  # per token: one for each of five nodes, and a client
+_TOKEN_DESCRIPTORS = 6 * CALLERS_MAX  # per token: one for each of five nodes, and a client
 _SHARDS_DESCRIPTORS = 34 * CALLERS_MAX  # per token: further ones, for ten shards of three nodes
 _EPILOG = f"""\
 examples:
@@ -152,14 +152,14 @@ async def _serve(
     host, port = arguments.listen
     has_tokens = bool(endpoint.credentials)
     async with (
-        AsyncClient(endpoint, nobody=stay_silent) as client,
+        AsyncClient(endpoint, nobody=stay_silent) as client,  # no warning if no node is reachable
         contextlib.AsyncExitStack() as stack,
     ):
         if certificate:
             renewal_task = asyncio.create_task(certificate.follow())
             stack.callback(renewal_task.cancel)
         limits = Limits(connections_max=_connections_max(has_tokens))
-        service = Service(client, shares=Shares(limits))
+        service = Service(client, shares=Shares(limits))  # Shares divides the limits among shards
         router = Router((*ROUTES, *PAGE_ROUTES))
         api: TokenDispatcher | Api
         if has_tokens:
@@ -184,26 +184,27 @@ async def _serve(
             text = _listen_error_text(error, format_address(host, port))
             print(f"{_PROGRAM}: {text}", file=sys.stderr)
             return 1
-        # Create the dashboard (`page`) before the next `await` lets a request in. The Service of a
-        # token copies `service.page` at its first request, and would otherwise keep None.
-        plots = arguments.plots or default_path(client.servers, port)
+        # `service.page` is the dashboard's stream of updates. Create it before the next `await`
+        # lets a request in: the Service of a token copies it once, and would otherwise keep None.
+        plots_path = arguments.plots or default_path(client.servers, port)
         service.page = Stream(
             service.observer,
-            plots,
+            plots_path,
             arguments.read_only,
             has_tokens,
             OtherShards(service.store, service.report_of),
         )
         replaced = service.page.replaced  # gets an error text if the cluster is replaced
         replaced.add_done_callback(lambda _: stopped.set())
-        if host == _HOST:  # also listen on ::1, because some clients try only that for localhost
+        if host == _LOOPBACK_V4:  # some clients try only ::1 for localhost, so listen there too
             with contextlib.suppress(OSError):
-                await server.listen(_HOST_6, bound_port)
+                await server.listen(_LOOPBACK_V6, bound_port)
         async with service.page:
             _print_url(bound_host, bound_port, is_https)
             await stopped.wait()
             await server.close()
-            await service.acks.settled(limits.stop_s)  # for messages that were just dequeued
+            # Wait until the messages that were just dequeued are acknowledged to the cluster.
+            await service.acks.settled(limits.stop_s)
 
     status = 0
     if replaced.done():
@@ -255,19 +256,19 @@ def _connections_max(has_tokens: bool) -> int:
         return wanted
     # Besides the HTTP connections, the process needs descriptors for itself, and for each token's
     # connections to the nodes. `allow_descriptors` raises the limit, and returns the new one.
-    for_callers = _CALLER_DESCRIPTORS if has_tokens else 0
-    needed = wanted + for_callers + _OWN_DESCRIPTORS
+    for_tokens = _TOKEN_DESCRIPTORS if has_tokens else 0
+    needed = wanted + for_tokens + _OWN_DESCRIPTORS
     available = allow_descriptors(needed) - _OWN_DESCRIPTORS
     if has_tokens:  # if possible, get more in case the tokens must connect to several shards
         allow_descriptors(needed + _SHARDS_DESCRIPTORS)
     # HTTP connections and tokens share the available descriptors in proportion to their needs.
-    return max(1, available * wanted // (wanted + for_callers))
+    return max(1, available * wanted // (wanted + for_tokens))
 
 
 def _print_url(host: str, port: int, is_https: bool) -> None:
     """Print a URL of the server that a browser on this machine can open."""
     scheme = "https" if is_https else "http"
-    loopback_for_wildcard = {"0.0.0.0": _HOST, "::": _HOST_6}
+    loopback_for_wildcard = {"0.0.0.0": _LOOPBACK_V4, "::": _LOOPBACK_V6}
     address = format_address(loopback_for_wildcard.get(host, host), port)
     with contextlib.suppress(OSError):  # stdout may be a closed pipe, which does no harm
         print(f"raftnet web: open {scheme}://{address}/", flush=True)
@@ -317,9 +318,9 @@ def _parser() -> argparse.ArgumentParser:
         "--listen",
         metavar="ADDRESS",
         type=_read_listen_address,
-        default=(_HOST, _PORT),
+        default=(_LOOPBACK_V4, _PORT),
         help="address to listen on, as HOST:PORT or PORT; port 0 picks a free port "
-        f"(default: {_HOST}:{_PORT})",
+        f"(default: {_LOOPBACK_V4}:{_PORT})",
     )
     parser.add_argument(
         "--https",
@@ -377,7 +378,7 @@ def _read_listen_address(text: str) -> tuple[str, int]:
     address = text
     only_port = re.fullmatch(r"\s*:?(\d+)\s*", text)
     if only_port:
-        address = f"{_HOST}:{only_port[1]}"
+        address = f"{_LOOPBACK_V4}:{only_port[1]}"
     # `read_address` refuses port 0, so parse the address with port 1 in its place.
     without_port_0 = re.sub(r":0+(/?\s*)$", r":1\1", address)
     try:

@@ -55,7 +55,7 @@ QUOTED = re.compile(r'"((?:[ !#-\[\]-~]|\\["\\])+)"')
 PLAIN = re.compile(r"[!#-+\--\[\]-~]+")
 # A key's command may be executed up to this long after its first request. After that, it is only
 # looked up. Its session expires 600 s after the execution.
-ASKS_ONLY_S = 450.0
+_MAY_EXECUTE_S = 450.0
 # The most keys that a process remembers (about 20 MB). In 10 minutes, the cluster has room for
 # half as many.
 SEEN_MAX = 100_000
@@ -104,14 +104,14 @@ def session_of(method: str, path: str, key: str, scope: str = "") -> bytes:
     return sha256(text.encode()).digest()[:SESSION_BYTES]
 
 
-class _Shared(NamedTuple):
+class _ProcessState(NamedTuple):
     """The state that all tokens of a process share."""
 
     client: AsyncClient  # the process's own client, not a token's
     # By session, oldest first: the time (session_clock) after which it is looked up, not executed.
     seen: dict[bytes, float]
-    rooms: dict[int, "_Capacity"]  # by shard; 0 in a cluster without shards
-    first_shard: FirstShard
+    capacities: dict[int, "_Capacity"]  # by shard; 0 in a cluster without shards
+    first_shard: FirstShard  # remembers whether shard 1 is down
 
 
 class Idempotency:
@@ -130,15 +130,19 @@ class Idempotency:
     ) -> None:
         self._client = client
         self._scope = scope
-        self._shared: _Shared
+        self._process_state: _ProcessState
         if parent:
-            self._shared = parent._shared
+            self._process_state = parent._process_state
         else:
-            self._shared = _Shared(client, seen={}, rooms={}, first_shard=FirstShard())
+            # FirstShard remembers whether shard 1 is down, so that not every request waits for it.
+            self._process_state = _ProcessState(
+                client, seen={}, capacities={}, first_shard=FirstShard()
+            )
         self._under_way: dict[bytes, asyncio.Task[Reply]] = {}  # by session
-        self._under_way_bytes: Counter[int] = Counter()  # by shard; 0 without shards
-        self._seen = self._shared.seen
-        self._rooms = self._shared.rooms
+        # The total size of the commands in `_under_way`, by shard; shard 0 without shards.
+        self._under_way_bytes: Counter[int] = Counter()
+        self._seen = self._process_state.seen
+        self._rooms = self._process_state.capacities
 
     def client_of(self, request: Request) -> IdempotentClient:
         """Return a client that executes this request's command at most once. Raises Problem."""
@@ -151,8 +155,9 @@ class Idempotency:
         Raises Problem (422) if the stored reply belongs to a different command."""
         task = self._under_way.get(session)
         if task is None:
-            # `checked_form` makes the cluster return a fuller reply, which shows whether it fits
-            # this command. `plain_reply` checks that, and converts the reply to its usual form.
+            # The field `command.command` has the encoded bytes. Replace them with a variant that
+            # gets a more detailed reply. From those details, `plain_reply` below recognizes a reply
+            # that was stored for another command. It then removes the details.
             task = self._begin(session, command._replace(command=checked_form(command.command)))
         reply = await asyncio.shield(task)  # the command continues if this request is cancelled
         try:
@@ -162,10 +167,10 @@ class Idempotency:
 
     def _begin(self, session: bytes, command: Command[Any]) -> "asyncio.Task[Reply]":
         """Start a task that sends the command. Raises Problem if too many bytes are in flight."""
-        size = len(command.command)
-        # `command.command` has the encoded bytes. The first queue or key that they name determines
-        # the shard; it is 0 if the cluster is not sharded.
-        subjects = subjects_of(command.command[OPERATION_AT:])
+        encoded = command.command
+        size = len(encoded)
+        # The command's first queue or key determines its shard. Without shards, `shard` is 0.
+        subjects = subjects_of(encoded[OPERATION_AT:])
         first_subject = subjects[0] if subjects else None
         shard = shardmap.shard_of(self._client, first_subject)
         in_flight_bytes = self._under_way_bytes[shard]
@@ -177,9 +182,10 @@ class Idempotency:
                 {"Retry-After": "1"},
             )
         self._under_way_bytes[shard] += size
-        if shard not in self._rooms:
-            self._rooms[shard] = _Capacity(self._shared.client, shard)
-        task = asyncio.create_task(self._send(session, command, self._rooms[shard]))
+        capacities = self._rooms
+        if shard not in capacities:
+            capacities[shard] = _Capacity(self._process_state.client, shard)
+        task = asyncio.create_task(self._send(session, command, capacities[shard]))
         self._under_way[session] = task
         task.add_done_callback(functools.partial(self._ended, session, shard, size))
         return task
@@ -208,14 +214,16 @@ class Idempotency:
             else:
                 # Retries may execute the command until then. Later, its session may have expired,
                 # and a retry could execute it a second time.
-                lookup_only_from = now + ASKS_ONLY_S
+                lookup_only_from = now + _MAY_EXECUTE_S
                 capacity.sessions += 1
             self._remember(session, lookup_only_from)
 
         is_lookup = now >= lookup_only_from
         try:
+            # Soon after a cluster was sharded, the key's earlier reply may still be on shard 1.
+            # `first_shard` limits the wait for that shard.
             reply = await send_idempotent(
-                self._client, session, command, is_lookup, self._shared.first_shard
+                self._client, session, command, is_lookup, self._process_state.first_shard
             )
         except RefusedError as error:
             if is_new:  # nothing was executed, so the key stays unused
@@ -268,8 +276,9 @@ class _Capacity:
         accept the key without waiting. Otherwise wait for the refresh and check again, so that no
         key is refused because of outdated numbers.
         """
-        if self._looking is None:
-            # The statistics count as old after _REFRESH_S seconds, or after _LOOK_KEYS new keys.
+        if self._looking is None:  # no refresh is running
+            # Refresh the statistics after _REFRESH_S seconds, or after _LOOK_KEYS new sessions.
+            # Each new key opens one session.
             is_old = clock() >= self._refreshed_at + _REFRESH_S or self.sessions >= _LOOK_KEYS
             if is_old:
                 self._looking = asyncio.create_task(self._read_statistics())

@@ -5,8 +5,8 @@ A *store* is a set of shards, each of which is a cluster. Its *map* lists the sh
 
 The *observer* of a web process polls one shard, normally the first in `--servers`. `observer.shard`
 is that shard's number, or 0 without shards. The process's client is normally connected to the same
-cluster, which then needs no separate service. `observer.has_other_cluster` says that it is not,
-because the client's shard was removed or was restored from a backup.
+cluster, which then needs no separate service. `observer.has_other_cluster` says that the two use
+different clusters, because the client's shard was removed or was restored from a backup.
 """
 
 import asyncio
@@ -33,9 +33,11 @@ class _Entry(NamedTuple):
 
 
 class ShardServices:
-    """The services of single shards, for one Service. `observer` is that of the web process. `make`
-    returns the service of a shard, and takes its client, its number and a stack for what must be
-    closed with it."""
+    """Creates and caches the service of each shard, for a web process or for one of its tokens.
+
+    `observer` is that of the web process. `make(client, number, stack)` returns a new service for a
+    shard. It adds that service's cleanup to `stack`, an AsyncExitStack.
+    """
 
     def __init__(self, client: AsyncClient, observer: Observer, make: Callable[..., Any]) -> None:
         self._client = client
@@ -66,7 +68,8 @@ class ShardServices:
 
         shard = store.map.shards[number - 1]
         async with self._lock:
-            made_for = (shard, number == observer.shard)  # its row in the map; is it observed?
+            is_observed = number == observer.shard
+            made_for = (shard, is_observed)
             if number in self._services and self._services[number].made_for != made_for:
                 # The cached service is outdated, for example because the shard has new members or
                 # was restored. Close it in the background.
@@ -74,14 +77,15 @@ class ShardServices:
             if number not in self._services:
                 stack = contextlib.AsyncExitStack()
                 endpoint = self._client.store_endpoint.at(shard.addresses)
+                # `nobody` is the callback that would warn if no node is reachable.
                 client = await stack.enter_async_context(AsyncClient(endpoint, nobody=stay_silent))
                 service = await self._make(client, number, stack)
                 self._services[number] = _Entry(made_for, service, stack)
             return self._services[number].service
 
     async def default(self) -> Any:
-        """Return the service for a request that names no shard, which is that of the observed
-        shard. Return None if that is the client's own cluster."""
+        """Return the observed shard's service, for a request that names no shard. Return None if
+        the client is connected to the observed shard, so that no separate service is needed."""
         if self._observer.has_other_cluster:
             return await self.get(self._observer.shard)
         return None

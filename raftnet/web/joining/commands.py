@@ -23,7 +23,7 @@ from raftnet.wire.receives import LATE
 from raftnet.wire.slots import slot_of_delivery
 
 BYTES_MAX = 4 * 1024  # the largest message that is joined; a larger one would gain little
-POLLS_BETWEEN_TRIES = 32  # see `_take`
+POLLS_BETWEEN_TRIES = 32  # see `_lease_joined`
 
 Receipt = tuple[int, int]  # message id and delivery
 _Taken = TypeVar("_Taken")
@@ -70,13 +70,15 @@ class JoinedCommands:
         self, client: AsyncClient, give_back: Callable[[list[AsyncLeasedMessage]], object]
     ) -> None:
         self._client = client
-        self._enqueues = Joiner(self._enqueue)
-        self._acks = Joiner(self._ack)
-        self._leases = Joiner(self._lease, give_back)
-        self._receives = Joiner(  # leases for SQS, whose results wrap the messages
+        self._enqueue_joiner = Joiner(self._enqueue)
+        self._ack_joiner = Joiner(self._ack)
+        self._lease_joiner = Joiner(self._lease, give_back)
+        self._receive_joiner = Joiner(  # leases for SQS, whose results wrap the messages
             self._receive, lambda received: give_back([item.message for item in received])
         )
-        self._polls_until_try = POLLS_BETWEEN_TRIES  # long polls until one tries to join others
+        # A lease that waits for messages (a long poll) first tries a joined command. That try is
+        # wasted on an empty queue, so this many of the next long polls skip it.
+        self._polls_to_send_alone = POLLS_BETWEEN_TRIES
 
     # --- enqueueing
 
@@ -85,7 +87,7 @@ class JoinedCommands:
         for message in messages:
             if len(message.data) > BYTES_MAX:
                 return self._enqueue(to, messages)
-        return self._enqueues.run(to, messages)
+        return self._enqueue_joiner.run(to, messages)
 
     async def _enqueue(self, to: Destination, messages: list[NewMessage]) -> list[Added]:
         """Send one enqueue command, and return the result for each message."""
@@ -125,7 +127,7 @@ class JoinedCommands:
         slots = {slot_of_delivery(delivery) for _, delivery in receipts}
         if len(slots) > 1:
             return self._ack(None, receipts)
-        return self._acks.run(slots.pop(), receipts)
+        return self._ack_joiner.run(slots.pop(), receipts)
 
     def _ack(self, _slot: int | None, receipts: list[Receipt]) -> Awaitable[list[Outcome]]:
         """Send one ack command. `_slot` is only the key by which the Joiner groups calls."""
@@ -136,21 +138,21 @@ class JoinedCommands:
     def lease(
         self, source: Source, count: int, wait_s: float
     ) -> Awaitable[list[AsyncLeasedMessage]]:
-        """Lease up to `count` messages.
+        """Lease up to `count` messages. `source` has the queue and the options of the lease.
 
         A request for several messages is sent alone. If it were joined, the size limit of the
         shared reply could leave it with fewer messages than it would get alone.
         """
         if count > 1:
             return self._lease(source, [None] * count, wait_s)
-        return self._take(self._leases, self._lease, source, count, wait_s)
+        return self._lease_joined(self._lease_joiner, self._lease, source, count, wait_s)
 
     def receive(self, source: Source, count: int, wait_s: float) -> Awaitable[list[Received]]:
         """Lease up to `count` messages for a standard (not FIFO) queue of SQS. The receipts still
         work after the lease has expired, until the message is delivered again."""
-        return self._take(self._receives, self._receive, source, count, wait_s)
+        return self._lease_joined(self._receive_joiner, self._receive, source, count, wait_s)
 
-    async def _take(
+    async def _lease_joined(
         self,
         joiner: Joiner[Source, None, _Taken],
         send: Callable[[Source, list[None], float], Awaitable[list[_Taken]]],
@@ -167,14 +169,14 @@ class JoinedCommands:
         wanted = [None] * count  # a Joiner takes one item for each wanted result
         if not wait_s:
             return await joiner.run(source, wanted)
-        if self._polls_until_try:
-            self._polls_until_try -= 1
+        if self._polls_to_send_alone:
+            self._polls_to_send_alone -= 1
             return await send(source, wanted, wait_s)
         deadline = clock() + wait_s
         messages = await joiner.run(source, wanted)
         if messages:
             return messages
-        self._polls_until_try = POLLS_BETWEEN_TRIES
+        self._polls_to_send_alone = POLLS_BETWEEN_TRIES
         return await send(source, wanted, max(0.0, deadline - clock()))
 
     def _lease(

@@ -96,21 +96,23 @@ class Joiner(Generic[Key, Item, Result]):
         If its results had just arrived, nobody will use them, so give them back. Otherwise, if all
         calls of the batch are now cancelled, cancel the batch's command too.
         """
-        if not call.results.cancelled():  # the future was already done
+        # Cancelling a task also cancels the future that it awaits, unless that is already done.
+        was_answered = not call.results.cancelled()
+        if was_answered:
             if call.results.exception() is None:
-                self._abandon(call.results.result())
+                self._give_back_unused(call.results.result())
         elif all(other.results.cancelled() for other in batch.calls):
-            self._close(key, batch)
+            self._stop_joining(key, batch)
             batch.task.cancel()
 
-    def _close(self, key: Key, batch: _Batch[Item, Result]) -> None:
+    def _stop_joining(self, key: Key, batch: _Batch[Item, Result]) -> None:
         """Let no further call join the batch."""
         if self._unsent.get(key) is batch:
             del self._unsent[key]
 
     async def _send_batch(self, key: Key, batch: _Batch[Item, Result]) -> None:
         """Send the items of the batch's calls in one command, and give each call its outcome."""
-        self._close(key, batch)
+        self._stop_joining(key, batch)
         calls = [call for call in batch.calls if not call.results.cancelled()]
         if not calls:
             return
@@ -131,7 +133,7 @@ class Joiner(Generic[Key, Item, Result]):
             own_results = results[start : start + len(call.items)]
             start += len(call.items)
             if call.results.cancelled():
-                self._abandon(own_results)
+                self._give_back_unused(own_results)
             elif results and not own_results:
                 # The lease got messages, but too few for this call. The reply may have been full
                 # rather than the queue empty, so let the caller try again alone.
@@ -159,7 +161,7 @@ class Joiner(Generic[Key, Item, Result]):
                 own_error = copy.copy(error)  # a caller may change its text
                 call.results.set_exception(own_error.with_traceback(error.__traceback__))
 
-    def _abandon(self, results: list[Result] | None) -> None:
+    def _give_back_unused(self, results: list[Result] | None) -> None:
         """Pass the results of a cancelled call to `give_back`."""
         if results and self._give_back is not None:
             self._give_back(results)
