@@ -109,9 +109,10 @@ class AsyncClient(AsyncRunner):
     def keep_replies(self) -> None:
         """Call this before `close` if another client will use `resume_token`. The cluster stores
         the reply to each client's latest writes, and `close` deletes these replies. After this call
-        they stay until they expire, 10 minutes later."""
+        they stay until they expire, 10 minutes after the last write."""
         if self._links is not None:
             for link in self._links.by_nodes.values():
+                # The replies are stored in sessions. Forget those, so `close` leaves them open.
                 link.leave_sessions()
 
     def keep_connections(self) -> None:
@@ -123,9 +124,11 @@ class AsyncClient(AsyncRunner):
     def blocking(self) -> Client:
         """Return a new blocking Client with the same cluster, credentials and timeout. The caller
         must close it."""
-        if self._nodes.timeouts.follows:  # this client has the default timeout
-            return Client(self.store_endpoint, None)
-        return Client(self.store_endpoint, self._timeout_s)
+        has_default_timeout = self._nodes.timeouts.follows
+        endpoint = self.store_endpoint  # has all known nodes, and the map of the shards
+        if has_default_timeout:
+            return Client(endpoint, None)
+        return Client(endpoint, self._timeout_s)
 
     # --- the methods of Client
 

@@ -1,5 +1,7 @@
 """AsyncLock and AsyncLeadership: distributed locks for AsyncClient. An asyncio task renews them.
-The logic that they share with the blocking locks is in client/lockstate.py."""
+The logic that they share with the blocking locks is in client/lockstate.py. A lock is stored as a
+key. A *claim* stands for one owner of that key, and builds the requests to take, renew and free it.
+"""
 
 import asyncio
 import contextlib
@@ -50,15 +52,15 @@ class AsyncLock(LockState):
         True.
 
         Raises NoAnswerError if the cluster is unreachable. Raises LockError if this object already
-        holds the lock, if the key is used for something other than a lock, or if each reply of the
+        holds the lock, if the lock's name is in use as an ordinary key, or if each reply of the
         cluster takes more than half of `ttl_s`. If the call is cancelled, the lock is not left
         held.
         """
-        claim, end = self._begin_acquire()
-        links = self._links = self._client._for_this_loop
+        claim, deadline = self._begin_acquire()
+        links = self._links = self._client._for_this_loop  # its connections in this event loop
         try:
             while not await self._client._perform(claim.take()):
-                if not await self._wait_until_free(end):
+                if not await self._wait_until_free(deadline):
                     return False
         except BaseException:
             links.run_in_background(claim.release())  # the lock may be ours already
@@ -77,8 +79,9 @@ class AsyncLock(LockState):
             return
         renewing.end()
         try:
-            # First wait for the writes that this task has left in flight, such as those of a
-            # stream. Their errors go to their own callers.
+            # First wait for the writes that this task has left in flight, such as those of
+            # `enqueue_stream`. Their errors go to their own callers. `_settle` does not send the
+            # release command. It only finds its shard, to skip acknowledgements to other shards.
             with contextlib.suppress(RaftnetError):
                 await self._client._settle(self._claim.release().command)
         finally:
@@ -96,17 +99,18 @@ class AsyncLock(LockState):
         if is_lost and error is None:
             self._report_loss()
 
-    async def _wait_until_free(self, end: float) -> bool:
-        """Wait until the lock may be free. Returns False if the time `end` comes first."""
+    async def _wait_until_free(self, deadline: float) -> bool:
+        """Wait until the lock may be free. Returns False if the deadline comes first."""
         client = self._client
         item = await client._perform(keys.get(self._key, None))
         if self._is_free(item):
             return True
-        if clock() >= end:
+        if clock() >= deadline:
             return False
-        what, name = named(self._key, None, None)
-        async with AsyncWatching(client, what, name, client.read_index or 0, None) as events:
-            while (event := await events.take(max(end - clock(), 0.0))) is not None:
+        watch_kind, name = named(key=self._key, prefix=None, queue=None)
+        from_index = client.read_index or 0  # watch all changes since the read above
+        async with AsyncWatching(client, watch_kind, name, from_index, local=None) as events:
+            while (event := await events.take(max(deadline - clock(), 0.0))) is not None:
                 if event.type in FREEING_EVENTS:
                     return True
         return False
@@ -128,13 +132,14 @@ class _Renewer:
     async def _run(self) -> None:
         claim = self._claim
         problem = None
-        # A running process of 0.3.0 may load this module, and has only the fixed interval.
-        pause_s = getattr(self._lock, "_renewal_pause_s", lambda *_: self._lock._renew_every_s)
+        # The method is missing if a process of version 0.3.0 has imported this module after its
+        # files were upgraded. In that case, always pause for `_renew_every_s`.
+        next_pause = getattr(self._lock, "_renewal_pause_s", lambda *_: self._lock._renew_every_s)
         while True:
-            await asyncio.sleep(pause_s(claim, problem))
-            left_s = claim.sure_until - clock()
+            await asyncio.sleep(next_pause(claim, problem))
+            left_s = claim.sure_until - clock()  # until the lock may expire
             problem = None
-            if left_s > 0:
+            if left_s > 0:  # otherwise `_note_renewal` marks the lock as lost
                 try:
                     await self._renew(left_s)
                 except RaftnetError as error:
@@ -142,8 +147,9 @@ class _Renewer:
             self._lock._note_renewal(claim, problem)
 
     async def _renew(self, left_s: float) -> None:
-        """Try once to renew the lock, for at most `left_s`."""
-        # On a slow network a call outlasts its time limit, but `lost` must be set in time.
+        """Try once to renew the lock, which may expire in `left_s`."""
+        # On a slow network, `run_internal` extends its time limit. But the caller must mark the
+        # lock as lost as soon as it may have expired. So add a strict timeout.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(left_s):
                 await self._links.run_internal(self._claim.renew(), left_s)

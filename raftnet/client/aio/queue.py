@@ -152,10 +152,11 @@ class AsyncQueue:
         can also await the message's ack, nack and extend.
 
         If a message took less than 0.1 s, the loop does not wait for the reply to its
-        acknowledgement. This task's next call waits for that reply, and so does closing the client.
+        acknowledgement. The next client call of the same asyncio task waits for that reply, and so
+        does closing the client.
 
-        `lease_s`: how soon the messages are redelivered if this program dies. Until then the event
-            loop extends the leases, so nothing may block it for that long.
+        `lease_s`: how soon the messages are redelivered if this program dies. While it runs, a
+            background task extends the leases, so do not block asyncio for that long.
         `prefetch`: the most messages to lease at once. Use 1 for slow work, so that other consumers
             get their share.
         `wait_s`: end the loop if no message arrives for this long (default: never).

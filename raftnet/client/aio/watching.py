@@ -1,8 +1,11 @@
 """Watches a key, a prefix or a queue from asyncio. client/watching.py has the shared logic.
 
-A watch holds a slot of the shared link and waits without a timer; a watch of a single node has its
-own link. If events arrive faster than they are taken, the watch is ended at the node and later
-resumed from the last index received, which bounds the memory used here.
+A *link* is a connection that many calls share. Each call holds a *slot* of it, which supplies the
+call's request ids. A watch of one given node (`local`) has its own link. A watch's *exchange* sends
+its request, and collects the node's events.
+
+If events arrive faster than they are taken, the watch is ended at the node and later resumed from
+the last index received, which bounds the memory used here.
 """
 
 import asyncio
@@ -35,20 +38,26 @@ HELD_BYTES = 1024 * 1024  # limit for events that have not been taken
 
 
 class _Exchange(WatchExchange):
-    """A WatchExchange on a slot of a link, which pauses when it holds over HELD_BYTES."""
+    """A WatchExchange on a slot of a link, which pauses when it holds over HELD_BYTES.
+
+    `begun` is True once the node has answered the request. `gone` is set if the node no longer has
+    the changes that the watch has missed.
+    """
 
     def __init__(
-        self, link: AsyncLink, what: int, name: bytes, from_index: int, local: bool
+        self, link: AsyncLink, watch_kind: int, name: bytes, from_index: int, is_local: bool
     ) -> None:
+        """`is_local` says that the watch asks one given node instead of the leader."""
         self._link = link
         self.slot = link.take()
-        super().__init__(what, name, from_index, local, self.slot.ids)
+        super().__init__(watch_kind, name, from_index, is_local, request_ids=self.slot.ids)
         self.held_bytes = 0
 
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
         """Handle one frame from the node."""
         refusal = super().receive(kind, request_id, body)
         self.held_bytes += len(body)
+        # If too many events wait to be taken, pause the watch, provided that it is running.
         if self.held_bytes > HELD_BYTES and self.begun and not self.gone:
             self.end()
         return refusal
@@ -62,11 +71,11 @@ class _Exchange(WatchExchange):
             link.write(
                 frames.encode_frame(Kind.UNWATCH, slot.next_id(), encode_unwatch(self._request_id))
             )
-        self.connection_lost()
+        self.connection_lost()  # as after a lost connection, the request must be sent again
 
     def move_to(self, link: AsyncLink) -> None:
         """Continue on the link of another shard."""
-        self.close()
+        self.close()  # only ends the watch on the old link, and frees its slot there
         self.slot = link.take()
         self._link = link
         self._request_ids = self.slot.ids
@@ -103,20 +112,23 @@ class AsyncWatching(Outages):
         local: str | None,
         say: Callable[[str], None] | None = None,
     ) -> None:
+        # `what` is the kind of watch: key, prefix or queue. `local` is the address of a node to
+        # watch instead of the leader. `say` gets a line of text about an outage or missed changes.
         check_watch_options(from_index, local)
         check_callback(say, "say")
-        self._client = client  # a collected client would close the connection
+        self._client = client  # if it were garbage collected, it would close the connection
         self._say = say or (lambda _: None)
         self._timeout_s = client.timeout_s
-        self._local = local is not None
+        self._is_local = local is not None
         self._own_link: AsyncLink | None = None
         if local is None:
-            links = client._for_this_loop
-            self._link = links.at(client._routes.owner_of(slot_of_watch(client, what, name)))
+            links = client._for_this_loop  # the client's links in the running event loop
+            name_hash = slot_of_watch(client, what, name)  # decides which shard owns the name
+            self._link = links.at(client._routes.owner_of(name_hash))
         else:
             self._link = self._own_link = AsyncLink(client._nodes.only(local))
-        self._exchange = _Exchange(self._link, what, name, from_index, self._local)
-        self._until = clock() + self._timeout_s  # the deadline for the first answer; then inf
+        self._exchange = _Exchange(self._link, what, name, from_index, self._is_local)
+        self._first_answer_deadline = clock() + self._timeout_s  # inf after that answer
         self._lost_at: float | None = None  # start of the outage; None if there is none
         self._is_closed = False
 
@@ -163,20 +175,28 @@ class AsyncWatching(Outages):
     async def __anext__(self) -> Event:
         exchange = self._exchange
         while not exchange.changes and not exchange.listing:
-            exchange.held_bytes = 0
+            exchange.held_bytes = 0  # all received events have been taken
             try:
-                if exchange.gone:
+                if exchange.gone:  # the node no longer has the changes that were missed
                     await self._list_again()
                 else:
-                    await self._progress()
+                    await self._wait_for_events()
             except RefusedError as error:
-                # If the name has moved to another shard, continue there. Otherwise this raises.
+                # If the name has moved to another shard, `_follow` returns that shard's nodes.
+                # Otherwise it raises the error again. The deadline is inf after a first answer.
                 client = self._client
                 nodes = await client._route(
-                    self._follow(client, error, self._link.nodes, math.inf, self._until)
+                    self._follow(
+                        client,
+                        error,
+                        self._link.nodes,
+                        end=math.inf,
+                        deadline=self._first_answer_deadline,
+                    )
                 )
                 if not self._is_closed:
-                    self._link = client._for_this_loop.at(nodes)
+                    links = client._for_this_loop
+                    self._link = links.at(nodes)
                     exchange.move_to(self._link)
         return exchange.take()
 
@@ -191,27 +211,27 @@ class AsyncWatching(Outages):
                 return await anext(self)
         return None
 
-    async def _progress(self) -> None:
+    async def _wait_for_events(self) -> None:
         """Request the watch from the node if needed, and wait until something arrives or the
         connection is lost."""
         link = self._link
         exchange = self._exchange
         slot = exchange.slot
-        link.check_owner()
+        link.check_owner()  # raises in another event loop or process
         if self._is_closed:
-            raise NoAnswerError("this watch was closed", True)
+            raise NoAnswerError("this watch was closed", known=True)  # nothing was executed
         limit_s = math.inf
-        if not exchange.begun:
-            limit_s = self._until - clock()
+        if not exchange.begun:  # the node has not answered the current request yet
+            limit_s = self._first_answer_deadline - clock()
         if slot.number in link.in_flight:
             future = link.expect(slot, limit_s)
-            link.send(slot)  # requests the watch again after a listing
-        elif slot.future is not None and slot.has_failed:  # while nobody was waiting
-            future = slot.future
+            link.send(slot)  # sends nothing, unless the watch must be requested again
+        elif slot.future is not None and slot.has_failed:
+            future = slot.future  # has an error that occurred since the last call
         else:
             future = link.begin(slot, exchange, limit_s, streaming=True)
         try:
-            if exchange.begun or self._until < math.inf:
+            if exchange.begun or self._first_answer_deadline < math.inf:
                 await future
             else:  # an outage: wake up now and then, to report it if it lasts
                 await asyncio.wait([future], timeout=OUTAGE_S / 10)
@@ -222,32 +242,37 @@ class AsyncWatching(Outages):
                 slot.future = None
             exchange.connection_lost()  # the next call requests the watch again
             raise
-        if exchange.begun:
-            self._until = math.inf
+        if exchange.begun:  # the watch is running, so any outage is over
+            self._first_answer_deadline = math.inf
             self._lost_at = None
-        elif exchange.gone:
-            self._until = math.inf
-        elif self._until == math.inf:
+        elif exchange.gone:  # the node has answered, but lacks the missed changes
+            self._first_answer_deadline = math.inf
+        elif self._first_answer_deadline == math.inf:  # a node has answered before, but not now
             self._tell_outage()
 
     async def _list_again(self) -> None:
         """Read the current keys again, because the node no longer has the changes that were
-        missed."""
+        missed. The exchange keeps them as a listing."""
         steps = self._exchange.list_again()
         try:
             command = next(steps)
             while True:
                 command = steps.send(await self._read(command))
         except StopIteration as end:
-            if end.value:
-                self._say(end.value)
+            warning = end.value  # says that changes were missed, or is ""
+            if warning:
+                self._say(warning)  # the program's callback
 
     async def _read(self, command: bytes) -> tuple[int, int, bytes]:
-        """Run a read with the watch's consistency and return (index, status, payload)."""
+        """Run a read at the node that is watched: the leader, or the `local` node. Return the log
+        index at which it was served, its status and its payload."""
         link = self._link
         slot = link.take()
         read = Read(
-            Kind.READ, requests.encode_read(self._local, command), Kind.READ_REPLY, slot.next_id()
+            Kind.READ,
+            requests.encode_read(self._is_local, command),
+            Kind.READ_REPLY,
+            slot.next_id(),
         )
         try:
             await link.begin(slot, read, math.inf)
