@@ -16,7 +16,7 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.times import Time, to_seconds
 from raftnet.wire.requests import NodeStatus
 from raftnet.wire.shards import ShardMap
-from raftnet.wire.slots import FIRST_SHARD, slot_of
+from raftnet.wire.slots import EVERY_SLOT, slot_of
 
 if TYPE_CHECKING:
     from raftnet.client.calls.acks import AckPipeline
@@ -31,13 +31,13 @@ class ClientBase:
     def __init__(self, nodes: Nodes, timeout_s: Time | None, resume: Resume | None) -> None:
         self.servers = list(nodes.endpoint.servers)
         self._nodes = nodes
-        resumed = None
-        if resume is not None:
-            resumed = Resumed(*resume)
-        self._client_state = ClientState(nodes, resumed)
+        write_to_repeat = None
+        if resume is not None:  # the parts of another client's `resume_token`
+            write_to_repeat = Resumed(*resume)
+        self._client_state = ClientState(nodes, write_to_repeat)
         self._client_state.client = weakref.ref(self)
         self._routes = self._client_state.routes
-        self._routes.attach()
+        self._routes.attach()  # from now on, connections to `nodes` update the map of the shards
         self._pipelines: set[AckPipeline] = set()  # those with unconfirmed acknowledgements
         self.timeout_s = timeout_s
 
@@ -67,14 +67,15 @@ class ClientBase:
             self._timeout_s = to_seconds(seconds, "timeout_s")
         for nodes in self._routes.all_nodes():
             nodes.timeouts.follows = seconds is None  # only the default follows the network's speed
-            nodes.timeouts.extra_s = 0.0
+            nodes.timeouts.extra_s = 0.0  # forget any time that was added for a slow network
 
     @property
     def longest_s(self) -> float:
         """The longest that a call can wait for a reply, in seconds. This is `timeout_s` if you have
         set that. Otherwise it is 120, the default timeout on the slowest network."""
         extra_s = 0.0
-        if self._nodes.timeouts.follows:
+        has_default_timeout = self._nodes.timeouts.follows
+        if has_default_timeout:
             extra_s = timeouts.EXTRA_S_MAX
         return self._timeout_s + extra_s
 
@@ -140,20 +141,22 @@ class ClientBase:
     @property
     def known_nodes(self) -> list[str]:
         """The addresses in `servers`, and those of other members that the client has learned since.
-        If the data is split into shards, each of which is a cluster, only the nodes of the first
-        server's shard are listed."""
+        If the data is split into shards, each of which is a cluster, only one shard's nodes are
+        listed: the shard of the first address in `servers`."""
         nodes = self._nodes
         servers = self.servers
-        if nodes.shard:
-            servers = nodes.servers
+        if nodes.shard:  # the shard's number, or 0 without shards
+            servers = nodes.servers  # omits the addresses that belong to other shards
         return list(dict.fromkeys((*servers, *nodes.learned)))  # without duplicates
 
     @property
     def store_endpoint(self) -> Endpoint:
         """Like `endpoint`, but with all `known_nodes` and the current `shard_map`. A client that is
-        created from it can reach each shard even if the other shards are down."""
+        created from it can reach each shard even if the other shards are down. With
+        `redirect=False`, a client asks only its first server, so this is just `endpoint`."""
         if not self.endpoint.redirect:
             return self.endpoint
+        # The field `store` holds the shard map and its age.
         return dataclasses.replace(self.endpoint.at(self.known_nodes), store=self._routes.store)
 
     @property
@@ -172,7 +175,7 @@ class ClientBase:
             checked_integer(subject, "a subject that is not a name")
         shard_map = self._routes.map
         slot = slot_of(subject)
-        if shard_map is None or slot > FIRST_SHARD:
+        if shard_map is None or slot >= EVERY_SLOT:  # numbers from there on have no single owner
             return 0
         return shard_map.owner_of(slot)
 

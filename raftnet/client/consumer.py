@@ -2,10 +2,11 @@
 
 calls/consuming.py decides which requests are sent. A separate thread extends the leases.
 
-When a loop ends, it first waits for its unconfirmed acknowledgements. It then releases the messages
-that the program does not have to settle; if no node answers, they are redelivered when their leases
-expire. The thread keeps running until the other messages are settled or the client is closed. A
-forked child leaves the parent's messages alone.
+When a loop ends, it first waits for its unconfirmed acknowledgements. It then returns its messages
+to the queue; if no node answers, they are redelivered when their leases expire. But a message stays
+leased if the program must *settle* it itself (ack, nack or reject it), as with auto_ack=False. The
+thread runs until those messages are settled or the client is closed. A forked child leaves the
+parent's messages alone.
 """
 
 import contextlib
@@ -70,7 +71,7 @@ class Consumer:
             lambda: self._stop.asked,
             warn,
             auto_ack,
-            ending,
+            ending,  # makes the request that settles each processed message
         )
         self._new_loop()  # raises for invalid arguments now
 
@@ -87,32 +88,34 @@ class Consumer:
         acks = BlockingAcks(self._client, loop.held, warn, self._queue)
         keeper = _LeaseKeeper(self._client, loop)
         steps = loop.steps(acks)  # yields messages for the program, and requests to send
-        # How long to wait for unconfirmed acknowledgements at the end. The wait is short after
-        # Ctrl-C, or if the loop has just waited for them in vain.
+        # How long `finally` waits for unconfirmed acknowledgements. END_S is short, which suits
+        # Ctrl-C. It also suits a normal end, because `steps` has then just waited for them.
         limit_s = END_S
         try:
             keeper.start()
-            request: Any = next(steps)
+            step: Any = next(steps)
             while True:
-                if type(request) is Items:
-                    (message,) = request.items
+                if type(step) is Items:
+                    (message,) = step.items
                     if message is None:  # `prefetch` messages are unsettled, so wait for room
                         changed.wait(FULL_WAIT_S)
                     else:
                         yield message
-                    keeper.check_process()
-                    request = next(steps)
+                    keeper.check_process()  # raises in a forked child
+                    step = next(steps)
                     continue
                 try:
-                    if type(request) is Confirm:
-                        result = acks.confirm(*request)
+                    if type(step) is Confirm:  # wait for the replies to acknowledgements
+                        result = acks.confirm(*step)
                     else:
-                        result = self._client._send(request, self._stop)
+                        result = self._client._send(step, self._stop)
                 except RaftnetError as error:
-                    keeper.check_process()  # a fork copies a green thread that is waiting
-                    request = steps.throw(error)
+                    # With green threads, a fork during the request copies this loop into the
+                    # child. The child must not retry the request.
+                    keeper.check_process()
+                    step = steps.throw(error)
                 else:
-                    request = steps.send(result)
+                    step = steps.send(result)
         except StopIteration:
             return
         except GeneratorExit:  # the program has left its loop
@@ -132,11 +135,12 @@ class _LeaseKeeper:
 
     def __init__(self, client: Any, loop: ConsumeLoop) -> None:
         self._client = client
-        self._loop = loop
+        self._consume_loop = loop
         self._held = loop.held
-        self._pool = client._pool  # closing the client replaces it
+        # Closing the client replaces its connection pool. Keep the old one, to notice that.
+        self._pool_at_start = client._pool
         self._process = this_process()
-        self._has_left = False
+        self._has_loop_ended = False
         self._thread = RepeatingThread(self._extend, loop.extend_every_s, "raftnet leases")
 
     def start(self) -> None:
@@ -146,28 +150,33 @@ class _LeaseKeeper:
     def check_process(self) -> None:
         """Raise NoAnswerError in a forked child, which must not continue its parent's loop."""
         if self._process != this_process():
-            raise NoAnswerError(FORKED, False)
+            raise NoAnswerError(FORKED, known=False)
 
     def leave(self) -> None:
-        """Release the messages that the loop still holds. The thread ends once the program has
-        settled the messages that it was handed."""
+        """End the loop, and return its messages to the queue.
+
+        Messages that the program must settle itself stay in `_held`. The thread keeps extending
+        their leases until they are settled.
+        """
         if self._process != this_process():
             return
-        operation = self._loop.leave()
-        self._has_left = True
+        give_back = self._consume_loop.leave()  # None if there is no message to return
+        self._has_loop_ended = True
         self._held.on_change = self._end_if_done
         self._end_if_done()
-        if operation is not None:
+        if give_back is not None:
             with contextlib.suppress(RaftnetError):
-                self._client._perform_within(operation, END_S)
+                self._client._perform_within(give_back, limit_s=END_S)
 
     def _end_if_done(self) -> None:
         if not self._held:
             self._thread.end()
 
     def _extend(self) -> float | None:
-        """Extend the leases, and return the pause before the next extension."""
-        if self._has_left and (not self._held or self._client._pool is not self._pool):
+        """Extend the leases, and return the pause before the next extension. If the loop has ended
+        and no lease needs this thread any more, end the thread and return None."""
+        was_client_closed = self._client._pool is not self._pool_at_start
+        if self._has_loop_ended and (not self._held or was_client_closed):
             self._thread.end()
             return None
         for command in self._held.extensions():
@@ -175,4 +184,4 @@ class _LeaseKeeper:
                 self._client._perform(command)
             except RaftnetError as error:
                 self._held.extension_failed(error)
-        return self._loop.extension_pause_s
+        return self._consume_loop.extension_pause_s

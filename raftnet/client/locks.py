@@ -1,5 +1,6 @@
 """Lock and Leadership: distributed locks for the blocking client. A thread renews them. The logic
-that they share with the asyncio locks is in lockstate.py."""
+that they share with the asyncio locks is in lockstate.py. A lock is stored as a key. A *claim*
+stands for one owner of that key, and builds the requests to take, renew and free it."""
 
 import contextlib
 import threading
@@ -54,7 +55,7 @@ class Lock(LockState):
         True.
 
         Raises NoAnswerError if the cluster is unreachable. Raises LockError if this object already
-        holds the lock, if the key is used for something other than a lock, or if each reply of the
+        holds the lock, if the lock's name is in use as an ordinary key, or if each reply of the
         cluster takes more than half of `ttl_s`.
         """
         claim, end = self._begin_acquire()
@@ -76,10 +77,12 @@ class Lock(LockState):
         error if the lock was lost, or was never acquired. In a forked child, it does nothing."""
         renewing = self._renewing
         if renewing is not None and self._process == this_process():
-            renewing.end()  # first, so that an interrupted release can be repeated
+            # End the thread before forgetting it. If Ctrl-C interrupts `end`, a second `release`
+            # can then still end it.
+            renewing.end()
             self._renewing = None
             with contextlib.suppress(RaftnetError):
-                self._client._perform_within(self._claim.release(), END_S)
+                self._client._perform_within(self._claim.release(), limit_s=END_S)
 
     def __enter__(self) -> Self:
         if not self.acquire():
@@ -91,7 +94,9 @@ class Lock(LockState):
             # A forked child never had the lock, so it has not lost it.
             is_lost = not self.held and self._process == this_process()
             self.release()
-        except BaseException:  # after Ctrl-C the lock must not be renewed for ever
+        except BaseException:
+            # Ctrl-C may have interrupted the lines above, and left the lock being renewed for ever.
+            # Releasing twice is safe.
             self.release()
             raise
         if is_lost and error is None:
@@ -118,21 +123,22 @@ class Lock(LockState):
 
     def _renew(self, claim: LockClaim) -> float:
         """Try once to renew the lock, and return the seconds until the next attempt."""
-        left_s = claim.sure_until - clock()
+        left_s = claim.sure_until - clock()  # until the lock may expire
         problem = None
         if left_s > 0:
-            # On a slow network a call outlasts its time limit, but `lost` must be set in time.
-            expiry = RepeatingThread(
+            # On a slow network, the call below may take longer than `left_s`. So a timer calls
+            # `_note_renewal` at that moment, which sets `lost` if the lock's time has run out.
+            expiry_timer = RepeatingThread(
                 lambda: self._note_renewal(claim, None), left_s, "raftnet lock expiry"
             )
             with contextlib.suppress(NoThreadError):
-                expiry.start()
+                expiry_timer.start()
             try:
                 self._client._perform_within(claim.renew(), left_s)
             except RaftnetError as error:
                 problem = error
             finally:
-                expiry.end()
+                expiry_timer.end()
         self._note_renewal(claim, problem)
         return self._renewal_pause_s(claim, problem)
 
@@ -167,8 +173,9 @@ class CommandLock(Lock):
         self._renew_every_s = self._ttl_s / _COMMAND_RENEWALS
         self._on_busy = on_busy
 
-        # The warning that no node is reachable announces a timeout. That timeout no longer applies
-        # once a node has answered.
+        # `nodes.nobody` is the callback that warns when no node is reachable. Its text says when
+        # the client will give up. Once a node has answered, this lock ignores that timeout, so
+        # suppress the warning from then on.
         nodes = client._nodes
         warn_unreachable = nodes.nobody
         if warn_unreachable is not None:
@@ -220,6 +227,8 @@ class CommandLock(Lock):
             if item is not None and item.text == owner:
                 with self._client.watch(self._key, from_index=self._client.read_index) as events:
                     for event in events:
-                        if event.type != GONE and event.text != owner:
+                        if event.type == GONE:  # only says that the watch has missed some changes
+                            continue
+                        if event.text != owner:  # the text of a deletion is ""
                             break
             self.lost.set()

@@ -1,8 +1,8 @@
 """LockState: the logic that Lock and AsyncLock share, which is everything except waiting.
 
-calls/locks.py defines the requests. A waiter watches the lock's key. The owner renews the lock in
-the background, and keeps trying until the lock expires. A forked child owns none of its parent's
-locks.
+A lock is stored as a key. Each `acquire` makes a new *claim*, which stands for one owner and builds
+its requests (calls/locks.py). Waiters watch the key. The owner renews the lock in the background,
+and keeps trying until the lock expires. A forked child owns none of its parent's locks.
 """
 
 import math
@@ -31,7 +31,7 @@ class LockState:
     lost: Any
 
     def __init__(self, client: Any, key: str | bytes, ttl_s: Time, wait_s: Time | None) -> None:
-        short_name(key, "the name of a lock's key")
+        short_name(key, "the name of a lock's key")  # only to raise for an invalid name
         self.number = 0
         self._client = client
         self._key = key
@@ -39,12 +39,12 @@ class LockState:
         self._renew_every_s = self._ttl_s / RENEWALS
         self._wait_s: float | None = None
         if wait_s is not None:
-            self._wait_s = milliseconds(wait_s, "wait_s") / 1000
-        self._claim = self._new_claim()  # raises for invalid arguments now
-        self._renewing: Any = None  # the renewing thread or task; has `end`
+            self._wait_s = milliseconds(wait_s, "wait_s") / 1000  # this also checks the range
+        self._claim = self._new_claim()  # raises now if `ttl_s` is out of range
+        self._renewing: Any = None  # the thread or task that renews the lock; `end()` stops it
         self._process = this_process()
         self._holder = ""  # the owner that was seen last
-        self._refusal = ""  # why the client can never renew the lock
+        self._fatal_error_text = ""  # why the client can never renew the lock
 
     def _new_claim(self) -> LockClaim:
         return LockClaim(self._key, f"{default_consumer()} {os.urandom(8).hex()}", self._ttl_s)
@@ -77,7 +77,8 @@ class LockState:
 
     def _begin_acquire(self) -> tuple[LockClaim, float]:
         """Return a new claim and the deadline for acquiring it."""
-        if self._renewing is not None and self._process == this_process():
+        is_acquired = self._renewing is not None  # from `acquire` until `release`
+        if is_acquired and self._process == this_process():
             raise LockError(
                 f"this object already holds the lock {self._name}: create a separate "
                 "lock object for each thread or task"
@@ -88,7 +89,8 @@ class LockState:
         return claim, clock() + self._wait_s
 
     def _is_free(self, found: KeyItem | None) -> bool:
-        """Return whether the lock is free, given the result of reading its key."""
+        """Return whether the lock is free, given the result of reading its key. If it is held,
+        remember its holder for error messages."""
         if found is None:
             return True
         if not found.expires_ms:
@@ -96,16 +98,19 @@ class LockState:
                 f"the key {self._name} cannot be used as a lock, because it holds a "
                 "value without a time to live: choose another name"
             )
-        self._holder = found.text.partition(" ")[0]
+        self._holder, _, _ = found.text.partition(" ")  # the value is "HOLDER RANDOM_ID"
         return False
 
     def _note_acquired(self, claim: LockClaim) -> None:
-        process = this_process()  # first, because Ctrl-C can interrupt a call
+        """Record that `claim` has taken the lock."""
+        # Ctrl-C can interrupt any call. Make this one first, so that the assignments stay together.
+        process = this_process()
         self._claim = claim
         self.number = claim.number
         self._process = process
-        self._refusal = ""
-        if self.lost.is_set():  # an interrupted `clear` can leave the event locked
+        self._fatal_error_text = ""
+        # Call `clear` only if needed: if Ctrl-C interrupts it, the Event's mutex can stay locked.
+        if self.lost.is_set():
             self.lost.clear()
 
     def _timeout_error(self) -> LockError:
@@ -117,8 +122,12 @@ class LockState:
     # --- renewing
 
     def _renewal_pause_s(self, claim: LockClaim, error: RaftnetError | None = None) -> float:
-        """Return the time until the next renewal. The interval counts from when the last one was
-        sent, as the lock's time does, so a slow renewal is followed by another at once."""
+        """Return the time until the next renewal.
+
+        If the last renewal failed with `error`, retry soon. Otherwise the interval counts from when
+        the last renewal was sent, so a slow renewal is followed by another at once.
+        """
+        # `sure_until` is the time at which the last successful renewal was sent, plus `ttl_s`.
         left_s = max(claim.sure_until - clock(), 0.0)
         if error is not None:
             return min(retry_pause_s(self._renew_every_s), left_s)
@@ -127,13 +136,15 @@ class LockState:
 
     def _note_renewal(self, claim: LockClaim, error: RaftnetError | None) -> None:
         """Set `lost` if the renewal was refused, or if the lock's time has run out."""
-        refusal = ""
-        if is_shut_out(error):
-            refusal = str(error)
-        is_lost = refusal or isinstance(error, StateRefusedError) or clock() >= claim.sure_until
-        renewing = self._renewing  # another thread may release the lock
+        fatal_error_text = ""
+        if is_shut_out(error):  # the client's token was refused, or its cluster was replaced
+            fatal_error_text = str(error)
+        is_key_lost = isinstance(error, StateRefusedError)  # the key no longer names this owner
+        is_lost = fatal_error_text or is_key_lost or clock() >= claim.sure_until
+        # Meanwhile, another thread may have released the lock, or acquired it with a new claim.
+        renewing = self._renewing
         if is_lost and claim is self._claim and renewing is not None:
-            self._refusal = refusal
+            self._fatal_error_text = fatal_error_text
             self.lost.set()
             renewing.end()
 
@@ -141,10 +152,10 @@ class LockState:
 
     def _report_loss(self) -> None:
         """Raise the LockError for a lock that was lost inside its `with` block."""
-        if self._refusal:
+        if self._fatal_error_text:  # the client's token was refused, or its cluster was replaced
             raise LockError(
                 f"the lock {self._name} was lost before the end of its `with` block: "
-                f"{self._refusal}"
+                f"{self._fatal_error_text}"
             )
         raise LockError(
             f"the lock {self._name} was lost before the end of its `with` block, so "

@@ -28,8 +28,11 @@ _RESUME_TOKEN = r"([0-9a-f]{32}):([0-9]{1,19})(?::([0-9a-f]{8}|[0-9a-f]{16}))?"
 def nodes_of(
     servers: Servers, redirect: bool, secret: SecretFiles, nobody: Listener, redirected: Listener
 ) -> Nodes:
-    """Check the arguments that say where a new client connects, and return its Nodes. The callbacks
-    `nobody` and `redirected` are those of Client(). Raises MalformedError."""
+    """Check the arguments that say where a new client connects, and return its Nodes.
+
+    `nobody` is a callback for when no node is reachable, and `redirected` one for a redirect to the
+    leader. Raises MalformedError.
+    """
     check_callback(nobody, "nobody")
     check_callback(redirected, "redirected")
     endpoint = endpoint_of(
@@ -39,7 +42,7 @@ def nodes_of(
         nodes = Nodes(endpoint, nobody or None, redirected or None)
     except MalformedError as error:
         raise MalformedError(f"servers: {error}") from None
-    if not nobody:
+    if not nobody:  # no callback was given, so use the default warning
         nodes.nobody = NoClusterWarning(nodes)
     return nodes
 
@@ -64,18 +67,23 @@ def _checked_servers(servers: Servers) -> Servers:
 
 def _secret_paths(secret: SecretFiles) -> list[str]:
     """Return the `secret` argument, which is None, one path or several, as a list of paths."""
+    # None and [] mean no secret. But "" is an invalid path, which `checked_path` refuses below.
     if not secret and not isinstance(secret, str):
         return []
     if isinstance(secret, bytes):  # probably the file's contents, which no error may show
         raise ArgumentTypeError("secret must be the path of the secret file, not bytes")
     if isinstance(secret, str | os.PathLike) or not isinstance(secret, Iterable):
-        secret = [secret]
+        secret = [secret]  # one path, or a value of a wrong type that `checked_path` refuses
     return [checked_path(path, "secret") for path in secret]
 
 
 def checked_resume(resume: Resume | str | None) -> Resume | None:
-    """Return a resume token as the tuple (session, sequence, number). It may be given as text, or
-    as such a tuple with or without the number. Raises MalformedError."""
+    """Check a resume token, which identifies a write that a new client is to repeat.
+
+    A text is parsed to (session, sequence, number). `sequence` is the write's position in its
+    session. `number` has a checksum of the write, or is None. A tuple is returned unchanged, and
+    may lack `number`. Raises MalformedError.
+    """
     if resume is None:
         return None
     if isinstance(resume, str):

@@ -44,20 +44,24 @@ def lease_until_stopped(
 
 
 def try_to_connect(client: Client, key: str, limit_s: float) -> None:
-    """Connect to the leader of a key's shard before the first call. Give up after `limit_s`."""
-    if client.timeout_s == math.inf:  # a call cannot shorten that time limit
+    """Connect to the leader of a key's shard before the first call. Give up after `limit_s`.
+    Do nothing if the client has no timeout, because `limit_s` could not be enforced then."""
+    if client.timeout_s == math.inf:
         return
-    # A negative wait shortens the call's time limit.
+    # A call's time limit is the client's `timeout_s` plus the call's `wait_s`. Choose `wait_s`,
+    # which may be negative, so that the sum is `limit_s`.
     read = keys.get(key, None)._replace(wait_s=limit_s - client.timeout_s)
     with contextlib.suppress(RaftnetError):
         client._perform(read)
 
 
 def wait_for_new_key(client: Client, key: bytes, wait_s: float) -> bytes | None:
-    """Return a key's value as soon as the key exists, or None if it is not known after `wait_s`.
+    """Wait until a key exists, and return its value. Return None if no node has reported the key
+    within `wait_s`.
 
     This is much cheaper than Client.watch. It needs no connection of its own, and the node does not
-    confirm that it is still the leader. So the value of an older key may be stale."""
+    confirm that it is still the leader. So if the key existed before the call, its value may be
+    stale."""
     watch = encode_watch(local=True, what=WatchWhat.KEY, from_index=0, name=key_name(key))
     return client._perform(Question(Kind.WATCH, watch, Kind.WATCH_EVENT, _new_value, wait_s=wait_s))
 

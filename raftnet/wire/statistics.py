@@ -158,6 +158,7 @@ class QueueStatistics(_QueueFields):
     def of(cls, name: str, columns: Mapping[str, int | None]) -> "QueueStatistics":
         """Return a queue's statistics from its values by field name. Unknown names are ignored."""
         statistics = cls(name, *map(columns.get, cls._fields[1:]))
+        # These two fields are ordinary attributes of this subclass, not items of the tuple.
         statistics.behind = columns.get(BEHIND)
         statistics.paused = columns.get(PAUSED)
         return statistics
@@ -274,20 +275,23 @@ def encode_statistics(page: Page = NO_QUEUES) -> bytes:
 
 
 def decode_statistics(body: bytes) -> Page:
-    """Decode the body of a STATISTICS request. Raises MalformedError."""
-    limit, has_ready = unpack_head(_PAGE, body, "STATISTICS")
+    """Decode the body of a STATISTICS request, which selects a page of the list of queues. Raises
+    MalformedError."""
+    limit, only_with_ready_messages = unpack_head(_PAGE, body, "STATISTICS")
     order, offset = take_text(body, _PAGE.size)
     prefix, offset = take_text(body, offset)
-    part, offset = take_text(body, offset)
+    search_text, offset = take_text(body, offset)
+    # The page starts after the queue that has this name, and this number in the column `order`.
     after, offset = take_text(body, offset)
     (after_number,), offset = take(_U64, body, offset)
-    fold_dead = body[offset : offset + 1] == b"\1"  # this last field is optional
+    # The last field is optional: whether to list NAME in place of its dead-letter queue NAME.dead.
+    fold_dead = body[offset : offset + 1] == b"\1"
     return Page(
         limit,
-        unpack_flag(has_ready),
+        unpack_flag(only_with_ready_messages),
         order.decode(errors="replace"),
         prefix,
-        part,
+        search_text,
         after,
         after_number,
         fold_dead,

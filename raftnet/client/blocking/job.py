@@ -38,10 +38,14 @@ class Job(JobBase):
         return self._client._perform(self._outcome(timeout_s))
 
     def progress(self) -> JobProgress:
-        """Return a JobProgress for a pending job. `attempt` is the number of its latest attempt,
-        `reason` says why the last one failed, and `value` is the last value that its task has
-        passed to `report()`. They are 0, "" and None if the cluster does not answer within a
-        second."""
+        """Return a JobProgress for a pending job.
+
+        `attempt`: the number of attempts that have started.
+        `reason`: the reason for the job's most recent failure, or "" if it has not failed.
+        `value`: the latest value that the job's code has passed to `report()`, or None.
+
+        They are 0, "" and None if the cluster does not answer within a second.
+        """
         return self._client._perform(self._progress_with_value())
 
     def send(self, name: str, value: object = None) -> bool:
@@ -51,13 +55,15 @@ class Job(JobBase):
         Returns True if the event is stored. Returns False if the job has ended, already has an
         event of this name, or its `receive` has timed out.
         """
-        return self._client._perform(self._send(name, value, os.urandom(8).hex()))
+        nonce = os.urandom(8).hex()  # a unique value for the key that tracks the job's events
+        return self._client._perform(self._send(name, value, nonce))
 
     def cancel(self, *, running: bool = False) -> bool:
         """Cancel the job, so that it fails with the reason "cancelled". Returns False if it is too
         late: the job has ended, or is running.
 
-        With `running=True`, a running job is cancelled too, and so are a workflow's children. The
-        call then returns True, and the job's worker pool stops it soon afterwards.
+        With `running=True`, a running job is cancelled too. The call then returns True, and the
+        job's worker pool stops it soon afterwards. This also cancels the child jobs that the job
+        has started with `gather`.
         """
         return self._client._perform(self._cancel(running))

@@ -90,7 +90,8 @@ def endpoint_of(
 
     The addresses come from the first of: `servers`, RAFTNET_URL, RAFTNET_SERVERS, the default. The
     credential comes from the first of: `secret`, a URL in `servers`, RAFTNET_URL,
-    RAFTNET_SECRET_FILE, a URL in RAFTNET_SERVERS. The environment never changes an Endpoint."""
+    RAFTNET_SECRET_FILE, a URL in RAFTNET_SERVERS. But if `servers` is already an Endpoint, the
+    environment is ignored."""
     paths = secret_paths(secret)
     if isinstance(servers, Endpoint):
         endpoint = servers
@@ -148,7 +149,8 @@ def _from_argument(servers: Iterable[str] | str) -> Endpoint:
     if "@" in text or is_url(text):
         return _from_url(text)
     if hide_tokens(text) != text:
-        # The text may contain a token. Raise the error here, because a later one would show it.
+        # The text seems to contain a token. Validate it now: if it is invalid, `read_addresses`
+        # raises an error that hides the token, whereas a later error would show it.
         read_addresses(text)
     return Endpoint(addresses)
 
@@ -163,7 +165,7 @@ def _from_environment() -> Endpoint:
     if os.environ.get(URL_VARIABLE):
         name = URL_VARIABLE
     text = os.environ.get(name) or SERVERS_DEFAULT
-    with _naming(name):
+    with _prefix_errors_with(name):
         if name == URL_VARIABLE or is_url(text):
             return _from_url(text)
         return Endpoint(tuple(read_addresses(text)))
@@ -172,18 +174,19 @@ def _from_environment() -> Endpoint:
 def _with_credential_of_environment(endpoint: Endpoint) -> Endpoint:
     """Return the endpoint with the credential of RAFTNET_URL, RAFTNET_SECRET_FILE or a URL in
     RAFTNET_SERVERS, in that order. Without any of these, return it unchanged."""
-    if not os.environ.get(URL_VARIABLE):
-        path = os.environ.get(SECRET_VARIABLE)
-        if path:
-            with _naming(SECRET_VARIABLE):
-                return with_secrets(endpoint, [path])
-        if not is_url(os.environ.get(SERVERS_VARIABLE, "")):
-            return endpoint
-    return _from_environment().at(endpoint.servers)
+    if os.environ.get(URL_VARIABLE):
+        return _from_environment().at(endpoint.servers)  # the URL's credential, with our addresses
+    path = os.environ.get(SECRET_VARIABLE)
+    if path:
+        with _prefix_errors_with(SECRET_VARIABLE):
+            return with_secrets(endpoint, [path])
+    if is_url(os.environ.get(SERVERS_VARIABLE, "")):
+        return _from_environment().at(endpoint.servers)
+    return endpoint
 
 
 @contextlib.contextmanager
-def _naming(variable: str) -> Iterator[None]:
+def _prefix_errors_with(variable: str) -> Iterator[None]:
     """Put the name of an environment variable before the text of a MalformedError."""
     try:
         yield
