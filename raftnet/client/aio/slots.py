@@ -126,8 +126,7 @@ class SlotPool:
             now = session_clock()
             # If no command was sent for PAUSE_S, this process may meanwhile have been saved as an
             # image, and restored several times. The copies must not share a session
-            # (core/replacement.py). A session is continued only if it is more recent, and has had
-            # an answer.
+            # (core/replacement.py). A session that has never had an answer is replaced too.
             since_last_write_s = now - slot.written
             if since_last_write_s >= PAUSE_S or not slot.session.acknowledged:
                 idle_s = now - slot.used  # shorter if that write has waited for messages

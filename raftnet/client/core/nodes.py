@@ -49,8 +49,8 @@ class Nodes:
             self.servers = list(endpoint.servers[:1])
         for server in self.servers:
             parse_address(server)  # raises MalformedError for an invalid address
-        self.nobody = nobody  # called when no node can be reached
-        self.redirected = redirected  # called when a follower names the leader
+        self.nobody = nobody
+        self.redirected = redirected
         self.timeouts = Timeouts()
         # A function that describes what the calls in flight wait for (Client.awaited).
         self.awaited: Callable[[], str] | None = None

@@ -114,7 +114,7 @@ class QueueFigures:
             "busy": len(self._running),
             "running": [self._running_row(job, now) for job in oldest],
         }
-        values = self._encoder.values(fields, self._tallies, now)  # encodes them for their keys
+        values = self._encoder.values(fields, self._tallies, now)
 
         self._has_changed = False
         if self._encoder.totals_bytes > _LARGE_BYTES:  # write large figures less often

@@ -113,7 +113,8 @@ def ending_after(error: BaseException | None, with_place: bool = False) -> Endin
     """Return how to settle a message whose job raised `error`, or returned if that is None.
 
     A Reject or a Retry gets what it asks for. If the job failed because the nodes' memory is full,
-    the message is released. Any other exception is a failure, and is retried after the backoff.
+    the message is released. Any other Exception is a failure, and is retried after the backoff. A
+    BaseException such as KeyboardInterrupt is retried at once.
 
     `with_place` is for worker pools. The reason of a failure then names the file and line, and
     exceptions such as SystemExit are failures too.
