@@ -193,7 +193,6 @@ def _keys_finding(leader: Statistics, table: str) -> Iterator[Finding]:
     total = sizes.pop(b"")  # the row without a name has the table's total
     prefix_texts = []
     for prefix, size in sizes.items():
-        # Leave out a prefix that is much smaller than the largest one.
         if size >= _SHARE_OF_LARGEST * max(sizes.values()):
             keys = counted(rows[prefix].get("keys") or 0, "key")
             prefix_texts.append(f"{shown_name(prefix)} ({readable_size(size)}, {keys})")

@@ -63,7 +63,7 @@ def with_secret(command: str, look: Look) -> str:
 
 
 def refusals(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
-    """Report each node that refuses this client's credential."""
+    """Report each node that refuses this client's credential, although other nodes accept it."""
     for address, answer in now.look.found.items():
         # If a node finds the token expired although the leader accepts it, its clock is wrong.
         # clockfindings.py reports that.

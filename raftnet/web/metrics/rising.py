@@ -6,7 +6,8 @@ next leader may report other numbers. And the rest loses a queue's counts when t
 named. Prometheus would mistake either jump for messages.
 
 So a shown counter rises only by the events that certainly happened between two scrapes. It is the
-raw counter minus an *offset*, which absorbs every other change.
+raw counter minus an *offset*, which absorbs every other change. The events of a queue while it is
+not named count only in the rest.
 
 Two replies can be compared if they have the same *source*: the same run of the same node. All nodes
 that have counted since the cluster began have the same numbers, and are one source, WHOLE_HISTORY.

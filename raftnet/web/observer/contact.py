@@ -27,16 +27,14 @@ _Request = asyncio.Task[NodeStatus | RaftnetError]
 
 
 class Contact:
-    """The state of one node, which all requests of a web process to that node share.
-    `_waiting_since` is when the first unanswered STATUS was sent. An answer resets it to
-    infinity."""
+    """The state of one node, which all requests of a web process to that node share."""
 
     def __init__(self, client: AsyncClient, address: str) -> None:
         self._client = client
         self._address = address
         self._requests: list[_Request] = []  # the STATUS requests in flight, the oldest first
         self._asked_at = -inf  # when the newest request was sent
-        self._waiting_since = inf  # when the first unanswered request was sent
+        self._waiting_since = inf  # when the first unanswered request was sent, or inf
         self._measured_at = -inf  # when the latest duration was added to `_answer_times_s`
         self._answer_times_s: deque[float] = deque(maxlen=2)  # how long the latest answers took
 

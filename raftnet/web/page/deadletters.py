@@ -72,7 +72,7 @@ async def _fingerprint(stream: Stream, queue: AsyncQueue, leader: str) -> tuple:
     the first one, and the queue's counters of enqueues and deliveries.
 
     The counters alone are not enough. They may be a second old, and they may restart at 0 after the
-    queue was empty."""
+    queue was empty. In that case the first message is a different one."""
     statistics, (_now_ms, first_page) = await asyncio.gather(
         stream.observer.queues(count=1, order="name", prefix=queue.name),
         queue.inspect(1, leader, state="ready", preview=1),  # one message, one byte of its body

@@ -119,7 +119,7 @@ def _activity(queue: Object, plot_points: list[Point | None]) -> Object:
         "in": rates["enqueued"],
         "out": rates["acknowledged"],
         "failing": rates["returned"],  # leases per second that were nacked or have expired
-        "pool": _consumer_state(queue, rates, plot_points),  # the state of its consumers
+        "pool": _consumer_state(queue, rates, plot_points),
         "paused": bool(queue["paused"]),
         "waiting": queue["waiting"],
         "oldest_ready_ms": queue["oldest_ready_ms"],
@@ -160,7 +160,7 @@ def _consumer_state(queue: Object, rates: Object, plot_points: list[Point | None
     if any(point and point.out for point in recent_points):
         return "active"
     is_rate_known = rates["delivered"] is not None
-    if is_rate_known and not name_of(queue).endswith(_DEAD):  # dead letters need no consumer
+    if is_rate_known and not name_of(queue).endswith(_DEAD):
         return "none"
     return None
 

@@ -36,7 +36,7 @@ _NOT_LITERAL = re.compile(rf"{_GAP}|\\(?:x[0-9a-f]{{2}})?")
 
 
 def reason_of(event: Event) -> str:
-    """Return an event's text, or else the name of its reason."""
+    """Return an event's text, or else the default text for its reason."""
     return printable(event.text) or _DEFAULT_TEXTS.get(event.reason, f"Reason {event.reason}.")
 
 

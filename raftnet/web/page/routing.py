@@ -26,7 +26,7 @@ def number_up_to(most: int) -> Callable[[str], int]:
 def stream_of(call: Call) -> Stream:
     """Return the `Stream`, which polls the cluster for all open dashboards. Raises Problem (404) if
     this process serves no dashboard."""
-    stream = call.service.page  # the service's part for the dashboard is the stream
+    stream = call.service.page
     if stream is None:
         raise Problem(404, "this web process does not serve the dashboard")
     return stream

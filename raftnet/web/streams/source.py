@@ -164,7 +164,7 @@ class Source:
             if reader.waits or clock() - reader.took_at <= STALLS_S:
                 return False
         for reader in needing_oldest:
-            reader.is_left = True  # left behind
+            reader.is_left = True
             self._readers.discard(reader)
         place, data = self._events.popleft()
         self._oldest_number += 1
