@@ -37,8 +37,7 @@ _ORDINARY_DEQUEUE_WORK = 80  # instead of _COMMAND_WORK: a DEQUEUE from an ordin
 _PLAIN_WORK = 5  # a plain message that is added to an ordinary queue
 _NON_PLAIN_WORK = 75  # a message that is not plain, or whose queue is not ordinary
 _DEDUPLICATED_WORK = 125  # a message that may have a deduplication id
-_SERVED_WAITER_WORK = 250  # a waiting consumer that is served
-SERVED = _SERVED_WAITER_WORK  # the name under which machine.py uses it
+SERVED = 250  # a waiting consumer that is served
 _MOVED_WORK = 150  # a message that is moved elsewhere
 _TAGS_WORK = 250  # in addition: a message with tags that enters or leaves a queue
 _COPY_WORK = 60  # a subscriber that gets the messages of a command
@@ -332,7 +331,7 @@ class _Counter:
         # Plain messages have no index, so a search by id may have to pass all ready messages.
         search_work = self._ready_count(data, start) // _PLAIN_SKIPS_PER_WORK
         # At worst, each message has tags, is moved, and is then served to a waiting consumer.
-        self.work += (_MOVED_WORK + _TAGS_WORK + _SERVED_WAITER_WORK) * id_count + search_work
+        self.work += (_MOVED_WORK + _TAGS_WORK + SERVED) * id_count + search_work
 
     def add_page(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the work of one page of LIST_MESSAGES.
@@ -391,7 +390,6 @@ class _Counter:
         self.add_listed(cost, data, start, end)
         if data[start + 1]:  # the length of the prefix
             subscription_count = self._executor.topics.by_topic.size
-            # Examining one subscription counts as two checks.
             self.work += 2 * _CHECKED_WORK * subscription_count
 
     def add_subscribed(self, cost: Cost, data: bytes, start: int, end: int) -> None:
@@ -410,8 +408,7 @@ class _Counter:
             # The kind of the messages is unknown, so count each as the most expensive kind: one
             # with a deduplication id and tags.
             self.work += (
-                _SERVED_WAITER_WORK * min(ready, len(queue.waiters))
-                + (_DEDUPLICATED_WORK + _TAGS_WORK) * ready
+                SERVED * min(ready, len(queue.waiters)) + (_DEDUPLICATED_WORK + _TAGS_WORK) * ready
             )
 
     def add_enqueued(self, cost: Cost, data: bytes, start: int, end: int) -> None:
@@ -488,7 +485,7 @@ class _Counter:
         """Add the work of the side effects of enqueuing `count` messages in a command of `size`
         bytes: serving waiting consumers, and evicting old messages from a full queue."""
         if queue.waiters:
-            self.work += _SERVED_WAITER_WORK * min(count, len(queue.waiters))
+            self.work += SERVED * min(count, len(queue.waiters))
         settings = queue.settings
         if settings is not None and settings.overflow:
             # An evicted message is moved to the dead-letter queue. An enqueue may evict one for

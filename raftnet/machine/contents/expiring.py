@@ -107,8 +107,8 @@ class ExpiringSet(SortedSet):
             self.size = before.size
         self._priority = priority
         self._runs: list[_Run] = []
-        self._starts: list[int] = []  # the place that each run started with
-        self._count = 0  # the number of compact messages
+        self._starts: list[int] = []
+        self._count = 0
 
     # --- reading
 

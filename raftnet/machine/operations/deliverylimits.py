@@ -64,7 +64,7 @@ def first_wake(queue: Queue) -> tuple[int, int] | None:
     """
     if queue.waiters is None or not queue.ready():
         return None
-    if is_leased_out(queue) or is_paused(queue):  # it is at its limit of leases, or paused
+    if is_leased_out(queue) or is_paused(queue):
         return None
     wake_ns = queue.free_ns - _EARLY_NS
     wake_ms = -(-wake_ns // _NS_PER_MS)  # rounded up

@@ -12,7 +12,8 @@ body, detail). The detail is the due time if it is delayed, the Lease if it is l
 
 A `_prepare` method checks a command. It returns (OK, (function, name, argument)), with which the
 executor then calls `function(name, argument)`, or else (status, text) to refuse the command.
-`executor.room` is the number of bytes left in the reply.
+`executor.room` is the number of bytes left in the reply. The rules in queueoperations.py apply here
+too.
 """
 
 from collections.abc import Iterable, Iterator

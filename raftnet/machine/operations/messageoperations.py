@@ -11,6 +11,7 @@ returns None for a *plain* message, which is stored as only its id and body.
 A `_prepare` method checks a command. It returns (OK, (function, name, argument)), with which the
 executor then calls `function(name, argument)`, or else (status, text) to refuse the command. During
 a transaction, `executor.journal` collects the calls that undo each change; otherwise it is None.
+The rules in queueoperations.py apply here too.
 """
 
 from collections.abc import Callable

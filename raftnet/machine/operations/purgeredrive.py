@@ -15,7 +15,8 @@ highest priority, and then by lowest *place*. A message with *tags* is in a grou
 A `_prepare` method checks a command. It returns (OK, (function, name, argument)), with which the
 executor then calls `function(name, argument)`, or else (status, text) to refuse the command.
 `executor.room` is the number of bytes left in the reply. During a transaction, `executor.journal`
-collects the calls that undo each change; otherwise it is None.
+collects the calls that undo each change; otherwise it is None. The rules in queueoperations.py
+apply here too.
 """
 
 from collections.abc import Iterable, Sequence

@@ -14,7 +14,7 @@ group can be leased together. `Message.turn` records the rank with which each re
 A `_prepare` method checks a command. It returns (OK, (function, name, argument)), with which the
 executor then calls `function(name, argument)`, or else (status, text) to refuse the command. `room`
 is the number of bytes left in the reply. During a transaction, `executor.journal` collects the
-calls that undo each change; otherwise it is None.
+calls that undo each change; otherwise it is None. The rules in queueoperations.py apply here too.
 """
 
 from collections.abc import Iterator
@@ -243,8 +243,7 @@ class Receives:
         plain_ids = []
         for message in messages:
             if queue.is_behind(message):
-                # Remove it from the messages behind, and count it as inside. This call adds its own
-                # entries to the journal.
+                # This call adds its own entries to the journal.
                 executor.groups_and_jobs.take_in(queue, message)
             elif queue.indexed(message.id) is None:  # it is stored as only its id and body
                 plain_ids.append(message.id)

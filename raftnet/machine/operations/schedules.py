@@ -47,7 +47,7 @@ class Schedules:
 
     def __init__(self, executor: "Executor") -> None:
         self._executor = executor
-        self.by_key: dict[_Key, Schedule] = {}  # by (queue, name)
+        self.by_key: dict[_Key, Schedule] = {}
         self.keys = SortedSet()
         self.by_next = Deadlines()  # of (next_s, version, key); unplanned ones come first
 

@@ -11,8 +11,8 @@ The leader decides how many credits there are (node/capacity/allowances.py), and
 allowance with `few` 0 turns the throttle off.
 
 The executor has timers for the queues with expiring messages or waiting consumers, and drops the
-timer of a queue that has no credits. So code that gives a queue credits again must call
-`note_first`, which sets the timer again.
+timer of a queue that the throttle has stopped. Loading a snapshot builds the timers again. So any
+code that lets a stopped queue continue must also set its timers again, with `note_first`.
 """
 
 from typing import TYPE_CHECKING
@@ -27,9 +27,7 @@ _SHARE_DIVISOR = 4  # a queue draws a quarter of the spare credits when it is fi
 
 
 class Throttle:
-    """The credits of all queues of an executor. `left` is the part of the allowance that no queue
-    has drawn yet, and `credits` has the balance of each queue that was used since the last
-    THROTTLE."""
+    """The credits of all queues of an executor."""
 
     __slots__ = ("_executor", "credits", "is_on", "left")
 
@@ -57,7 +55,7 @@ class Throttle:
 
     def credit(self, name: bytes) -> int:
         """Return the credits that a queue has, or those that it would draw on its first use."""
-        allowance = self.left  # what no queue has drawn yet
+        allowance = self.left
         share = 0
         if allowance.queues:  # the number of queues that may still draw
             # A part of the spare credits, but at least the minimum share `few`.

@@ -46,11 +46,7 @@ class Contents(NamedTuple):
 
 
 class Survey:
-    """One scan of all names, for the set `slots`. It is valid until the machine changes.
-
-    Its tables are by slot: `_sizes` and `_loads` have the totals, `_largest` has (size, name) of
-    the largest item, and `_links` has (name in this slot, name in another slot) for each link.
-    """
+    """One scan of all names, for the set `slots`. It is valid until the machine changes."""
 
     def __init__(self, machine: MachineState, slots: int) -> None:
         self._machine = machine

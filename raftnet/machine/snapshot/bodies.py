@@ -53,7 +53,7 @@ class BodyWriter:
         self._extents = [] if extents is None else extents
         self._first_reference_by_page: dict[Page, int] = {}  # 256 times its number
         self._compares_digests = reads_pages
-        self._shares_equal_bodies = state_version >= SHARED_SINCE  # equal bodies are written once
+        self._shares_equal_bodies = state_version >= SHARED_SINCE
         # A *repeat field* is the length field of a repeated body: REFERENCE plus its number.
         self._next_repeat_field = REFERENCE
         self._repeat_field_by_bytes: dict[bytes, int] = {}  # by the body or its digest
@@ -166,7 +166,7 @@ class BodyReader:
 
     def __init__(self, state_version: int, pager: Pager, pages: PageTable | None = None) -> None:
         self._page_table = pages  # None: references to pages are invalid
-        self._shares_equal_bodies = state_version >= SHARED_SINCE  # equal bodies are written once
+        self._shares_equal_bodies = state_version >= SHARED_SINCE
         self._pager = pager
         self._bodies: list[Body] = []  # the large bodies, by their numbers
         # The total size of the bodies of the last `take_all` or `take_rows`. Callers use this

@@ -7,7 +7,8 @@ below its `end_id`.
 
 A snapshot is a sequence of *pieces*, each with some *items* of one section. A loader's `item`
 method reads one item; its `first` says that the item starts the piece, and is not needed here.
-`end` is called after the last item. Both raise MalformedError if the data is invalid.
+`end` is called after the last item. Both raise MalformedError if the data is invalid. sections.py
+states the rules for all sections.
 """
 
 import struct

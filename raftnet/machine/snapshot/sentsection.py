@@ -8,6 +8,7 @@ an array of (first place, time) pairs (senttimes.py): `queue.sent` for priority 
 
 The items of the section are sorted by queue and priority. Each has a list of *runs*: a number of
 consecutive messages, and the time that they share. A priority without any known time has no item.
+sections.py states the rules for all sections.
 """
 
 import struct

@@ -7,7 +7,7 @@ order of their arrival.
 
 A snapshot is a sequence of *pieces*, each with some *items* of one section. A loader's `item`
 method reads one item from a piece, and `end` is called after the last one. Both raise
-MalformedError if the data is invalid.
+MalformedError if the data is invalid. sections.py states the rules for all sections.
 """
 
 import struct
