@@ -149,11 +149,12 @@ class AsyncQueue:
         exception or a cancellation ends the loop, the current message returns to the queue, and no
         reason is recorded. To record the exception, put `async with message:` inside the loop. That
         block acknowledges the message at its end, or nacks it with the exception as the reason. You
-        can also await the message's ack, nack and extend.
+        can also await the message's ack, nack and extend. While a message's `async with` block is
+        open, only that block settles the message.
 
-        If a message took less than 0.1 s, the loop does not wait for the reply to its
-        acknowledgement. The next client call of the same asyncio task waits for that reply, and so
-        does closing the client.
+        If a message took less than 0.1 s, neither the loop nor `async with message:` waits for the
+        reply to its acknowledgement. The next client call of the same asyncio task waits for that
+        reply, and so does closing the client.
 
         `lease_s`: how soon the messages are redelivered if this program dies. While it runs, a
             background task extends the leases, so do not block asyncio for that long.

@@ -41,7 +41,7 @@ class Endpoint:
     `secret_keys`: the keys in the cluster's secret files, if the client was created with these
         files (`secret=`) instead of a URL. They are needed to create tokens.
     `store`: if the data is split into shards, the client's map of them and its age in seconds. It
-        saves a new client from asking for the map.
+        saves a new client from asking for the map, provided that the map lists one of `servers`.
     """
 
     servers: tuple[str, ...]

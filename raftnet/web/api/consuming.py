@@ -156,7 +156,7 @@ def _taken_object(message: Any) -> Object:
 
 
 async def ack(call: Call) -> Response:
-    """Acknowledge the messages whose receipts are in the path. If the request has a body, it is
+    """Acknowledge the messages whose receipts are in the path. A body that is not empty is
     stored as the result of the job (the work done for the message)."""
     receipts = _read_receipts(call)
     result = call.request.body or None

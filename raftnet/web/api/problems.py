@@ -115,7 +115,6 @@ def _state_problem(error: StateRefusedError) -> Problem:
     status = error.reason
     if status is None:
         status = error.status
-    # The library gives every StateRefusedError a Status.
     assert status is not None, "the library gives each of these one"
     members: dict[str, Any] = {"code": describe_number(Status, status).upper()}
     for name in ("position", "limit", "version"):

@@ -130,8 +130,9 @@ class Guard:
     def _check_origin(self, origin: str, host: str) -> str:
         """Check the Origin header, and return the host name of the page that sent the request.
 
-        Raises Problem unless the page is on an `--allowed-host` or on this server's own host.
-        `host` is the name in the request's Host header.
+        `host` is the name in the request's Host header. Raises Problem unless the page is on an
+        `--allowed-host`, on a loopback name like this server, or on `host` itself. The last case
+        applies only if the process also listens on other addresses than loopback.
         """
         match = _ORIGIN.fullmatch(origin)
         if match is None:  # "null" too, which browsers send for files and sandboxed frames

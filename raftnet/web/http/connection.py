@@ -148,7 +148,7 @@ class Connection(asyncio.BufferedProtocol):
             # the current response.
             self._out.has_more = True
             self._out.check_arrival()
-            # Pause reading if too much input is buffered. The flag `_reads` is False in a pause.
+            # Pause reading if too much input is buffered.
             if self._reads and len(self._ahead) > self._room.limits.ahead_bytes_max:
                 self._reads = False
                 self._transport.pause_reading()
@@ -284,7 +284,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def _resume_reading(self) -> None:
         """Resume reading, if it was paused."""
-        if not self._reads:  # this flag is False during a pause
+        if not self._reads:
             self._reads = True
             if not self._out.ended:  # once the client has closed its side, there is nothing to read
                 self._transport.resume_reading()

@@ -88,7 +88,7 @@ class Room:
         """
         is_full = len(self.connections) >= self.limits.connections_max and not self._evict_idle()
         self.connections.add(client)
-        self.empty.clear()  # an Event that is set only while there is no connection
+        self.empty.clear()
         if is_full:
             raise Problem(
                 503,
