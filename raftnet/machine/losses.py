@@ -259,11 +259,11 @@ def _successes(executed: list[bytes], results: list[Result]) -> Iterator[tuple[b
 def _cancel_waits(machine: MachineState) -> None:
     """Cancel all waiting requests. Their clients are gone, so they must not take the messages that
     become ready."""
-    for (session, first), wait in list(machine.executor.waits.pending.items()):
+    for (session, first_sequence), wait in list(machine.executor.waits.pending.items()):
         machine.sessions.complete(
             session,
-            first,
-            requests.encode_reply_results(first, [(CANCELLED, b"")]),
+            first_sequence,
+            requests.encode_reply_results(first_sequence, [(CANCELLED, b"")]),
             machine.time_ms,
         )
         machine.executor.end_wait(wait, CANCELLED)

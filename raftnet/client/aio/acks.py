@@ -36,9 +36,9 @@ class AsyncAcks(AckPipeline):
         self, client: AsyncRunner, held: HeldLeases, say: Callable[[str], None], queue: bytes
     ) -> None:
         super().__init__(client, held, say, queue)
-        self._links = client._for_this_loop  # the event loop's links, one to each shard
-        # The link in use. It starts as that to the client's own cluster, and `_send` switches it to
-        # the queue's shard.
+        self._links = client._for_this_loop  # one link to each shard, for this event loop
+        # At first this is the link to the client's own cluster. `_send` replaces it with the link
+        # to the queue's shard.
         self._link = self._links.home
         self._slot_and_reader: tuple[CallSlot, _Reader] | None = None  # while replies are missing
         # The function that decides whether to retry after a timeout. `confirm` sets it.

@@ -139,10 +139,11 @@ class CancelledCalls:
         """
         if error is not None:
             self.parked.pop(slot.number, None)
+            # Only a dequeue or lease keeps its `request`. Report it if it may have been executed.
             if slot.request is not None and not slot.session.known:
                 self._report_unknown([slot], str(error))
             self._link.discard(slot)
-        elif not _messages_in(slot) or slot.request is None:
+        elif not _messages_in(slot) or slot.request is None:  # the call has taken no message
             self.parked.pop(slot.number, None)
             self._link.give_back(slot)
         elif not self._hand_over(slot):  # no other call is waiting for these messages

@@ -98,11 +98,12 @@ class AckPipeline(abc.ABC):
         have no entry but this pipeline's. Another entry stands for unfinished requests, such as a
         job's buffered enqueues, which must be executed before the job's acknowledgement.
         """
+        # Each thread or task has its own list, so the list also shows who is calling.
         unsettled = self._client._caller.unsettled
-        if unsettled is not self._runner_list:  # each thread or task has its own list
+        if unsettled is not self._runner_list:  # the caller does not run the loop
             return False
         count = len(unsettled)
-        if unsettled is self._registered_in:  # one entry is this pipeline's own `_settle`
+        if unsettled is self._registered_in:  # this pipeline has put its own entry into the list
             return count == 1 and self._process == this_process()
         return count == 0 and self._process == this_process()
 

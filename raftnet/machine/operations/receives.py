@@ -293,10 +293,10 @@ class Receives:
         # `entry.receipt` is 0 without a LATE receipt, so a `delivery` of 0 must not match it.
         if isinstance(entry, Message) and delivery and entry.receipt == delivery:
             # The lease has ended, but its LATE receipt is still valid. Restore the lease. An
-            # extension is refused if the queue or the cluster already has all the leases it may.
+            # extension is refused if the queue or the cluster has reached its limit of leases.
             if settle.lease_ms == 0:  # the message is back in the queue already
                 return Outcome.DONE
-            if settle.lease_ms and (
+            if settle.lease_ms and (  # an extension, not an acknowledgement
                 is_leased_out(queue)  # the queue is at its limit of leases
                 or executor.leases.by_delivery.size >= executor.config.leases_max
             ):
@@ -307,7 +307,9 @@ class Receives:
             if lease.deadline_ms <= executor.now_ms:  # the lease has expired
                 if not lease.message.receipt:  # it has no LATE receipt
                     return Outcome.STALE
-                if lease.message.turn:  # it is in a batch, whose receipts end with their leases
+                # Only a message in a batch has a `turn`. Its receipt ends with its lease, even if
+                # it is LATE.
+                if lease.message.turn:
                     return Outcome.STALE
         else:
             return Outcome.STALE

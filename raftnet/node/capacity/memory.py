@@ -252,11 +252,11 @@ class Memory:
         """Track how the state shrinks, and return True if free memory should be released now.
 
         Releasing much memory to the system at once blocks the node. So while a backlog is drained,
-        the result is True each time the state has shrunk by `return_bytes`.
+        memory is released in steps, each time the state has shrunk by `config.return_bytes`.
 
-        It is True once more when the next snapshot has compacted the log. This call then also drops
-        most cached log entries. They are scattered among the freed messages, and would keep that
-        memory from being released.
+        A last step follows when the next snapshot has compacted the log. For that step, this method
+        drops most cached log entries. They are scattered among the freed messages, and would keep
+        that memory from being released.
         """
         state = self._state
         state_bytes = self._snapshots.footprint.state_bytes

@@ -204,8 +204,9 @@ class Observer:
             if reply is None:
                 continue
             replies_by_address[address] = reply
-            statistics[address] = reply.told
-            memory_use = why.memory_of(statistics[address])
+            node_statistics = reply.told
+            statistics[address] = node_statistics
+            memory_use = why.memory_of(node_statistics)  # as `raftnet why` reads it
             if memory_use:
                 memory[address] = memory_use
         look = look._replace(
@@ -213,10 +214,11 @@ class Observer:
             statistics=statistics,
             memory=memory,
             limits={address: stats.limits for address, stats in statistics.items()},
-            baselines=self._baselines.advance(moment.at, statistics),  # those of a few minutes ago
+            # Each node's statistics of a few minutes ago, from which recent counts are computed.
+            baselines=self._baselines.advance(moment.at, statistics),
         )
-        # Only the nodes of a shard report the number "shard". If they do, or if no node gave
-        # statistics, the cluster may have become a shard, so its view has to be read again.
+        # Only the nodes of a shard report the number "shard". Unless some node's statistics lack
+        # it, the cluster may have become a shard, so its view has to be read again.
         if not self.shard and all("shard" in stats.numbers for stats in statistics.values()):
             self._asking.views.clear()
             if statistics:
