@@ -112,12 +112,12 @@ def rounds(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
 
 
 def _next_step(
-    now: ClusterView, procedure: _Change, accepting: list[str], unsecured: list[str]
+    now: ClusterView, change: _Change, accepting: list[str], unsecured: list[str]
 ) -> Finding:
     """Return the finding that says how to continue a procedure. `accepting` has the addresses of
     the nodes that are between the rounds, and `unsecured` those of the nodes without a secret."""
-    text = f"{procedure.accepted_subject} still accepted by {', '.join(accepting)}"
-    connected, disconnected = _callers(now, procedure)  # the outdated callers
+    text = f"{change.accepted_subject} still accepted by {', '.join(accepting)}"
+    connected, disconnected = _callers(now, change)  # the outdated callers
     # A node that is not in `accepting` has had either no restart or both. If it has had none, it
     # still connects to the other nodes in the old way.
     not_begun = []
@@ -127,31 +127,31 @@ def _next_step(
             not_begun.append(member.address)
     if not_begun:
         return Finding(
-            procedure.kind,
+            change.kind,
             f"{text}; the first round of restarts is not finished",
-            f"Restart {', '.join(not_begun)} with {procedure.round_1_options}, one node at a time",
+            f"Restart {', '.join(not_begun)} with {change.round_1_options}, one node at a time",
         )
     if connected:
-        text += f"; currently connected {procedure.old_way}: {_listed(connected)}"
+        text += f"; currently connected {change.old_way}: {_listed(connected)}"
     if disconnected:
-        text += f"; recently connected {procedure.old_way}: {_listed(disconnected)}"
+        text += f"; recently connected {change.old_way}: {_listed(disconnected)}"
     if not connected and not disconnected:
-        text += f"; no other client or node has connected {procedure.old_way} in the last hour"
+        text += f"; no other client or node has connected {change.old_way} in the last hour"
     if not now.look.has_credential:
         text += " (to include other clients on this host, run why again with --secret FILE)"
-    round_2 = f"restart the listed nodes one at a time with {procedure.round_2_options}"
+    round_2 = f"restart the listed nodes one at a time with {change.round_2_options}"
     if len(now.nodes) < len(now.members):
         advice = f"Check that the unreachable members have had their first restart. Then {round_2}"
     elif connected:
-        advice = f"Give each of these clients a new URL (`{procedure.url_command}`). Then {round_2}"
+        advice = f"Give each of these clients a new URL (`{change.url_command}`). Then {round_2}"
     elif disconnected:
         advice = f"If these clients have their new URLs, {round_2}"
     else:
         advice = f"You can start the second round: {round_2}"
-    return Finding(procedure.kind, text, advice)
+    return Finding(change.kind, text, advice)
 
 
-def _callers(now: ClusterView, procedure: _Change) -> tuple[list[str], list[str]]:
+def _callers(now: ClusterView, change: _Change) -> tuple[list[str], list[str]]:
     """Return two lists of outdated callers: those that are connected, and those that were connected
     recently. An entry of the second list also says how long ago that was."""
     members = {member.address for member in now.members}
@@ -161,11 +161,11 @@ def _callers(now: ClusterView, procedure: _Change) -> tuple[list[str], list[str]
         rows = {
             describe_name(name): row
             for name, row in statistics.rows(OUTDATED_CALLERS).items()
-            if row.get("plain") == procedure.plain  # 1: without TLS; 0: with the old secret
+            if row.get("plain") == change.plain  # 1: without TLS; 0: with the old secret
         }
         # If this client has no credential, it has no TLS, so the node lists it as outdated too. If
         # the node lists just one client connection, that must be this one, so leave it out.
-        if procedure.plain and not now.look.has_credential:
+        if change.plain and not now.look.has_credential:
             clients = [
                 name for name, row in rows.items() if row.get("connections") and name not in members
             ]
