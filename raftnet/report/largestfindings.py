@@ -187,7 +187,7 @@ def _message_bytes(leader: Statistics) -> int:
 
 def _keys_finding(leader: Statistics, table: str) -> Iterator[Finding]:
     """Yield the finding about one table of keys, which names the table's largest prefixes."""
-    finding_kind, subject, advice = _KEY_FINDINGS[table]
+    key_kind, subject, advice = _KEY_FINDINGS[table]
     rows = leader.rows(table)
     sizes = {prefix: row.get("memory_bytes") or 0 for prefix, row in rows.items()}
     total = sizes.pop(b"")  # the row without a name has the table's total
@@ -199,7 +199,7 @@ def _keys_finding(leader: Statistics, table: str) -> Iterator[Finding]:
     named = ", ".join(prefix_texts)
     largest_prefix = next(iter(sizes), None)  # the leader sorts the rows by falling size
     yield Finding(
-        finding_kind,
+        key_kind,
         f"{subject} use about {readable_size(total)} of memory; the largest prefixes: {named}",
         advice.replace("{}", _prefix_argument(largest_prefix)),
         wrong=False,
