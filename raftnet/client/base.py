@@ -119,12 +119,12 @@ class ClientBase:
 
         1. Read `resume_token`, and call `keep_replies()` before you close the client.
         2. Stop using that client, and create one new client with `resume=` set to the token.
-        3. Repeat the call with the same arguments.
+        3. Repeat the call with the same arguments, within five minutes.
 
         The repeated call returns the original result, or executes the write if it was never
-        executed. More than five minutes after the original call, it executes nothing, and only
-        reports whether the write was executed. After ten minutes, the outcome is no longer known.
-        The token has the form `session:sequence:number`.
+        executed. Later than that, it still returns a result that the cluster has kept, which it
+        does for ten minutes. If the cluster no longer knows the outcome, the call raises
+        NoAnswerError. The token has the form `session:sequence:number`.
         """
         newest = self._caller.newest
         if newest is None:
@@ -132,8 +132,8 @@ class ClientBase:
         return str(Token(*newest))
 
     def forget_token(self) -> None:
-        """Set `resume_token` to None. Call this before a write: if that write fails before it is
-        sent, `resume_token` would otherwise still belong to an earlier one."""
+        """Set `resume_token` to None. A write that fails before it is sent leaves the token of the
+        previous write in place. To tell the two cases apart, call this before the write."""
         self._caller.newest = None
 
     # --- state shared by all calls
@@ -151,9 +151,9 @@ class ClientBase:
 
     @property
     def store_endpoint(self) -> Endpoint:
-        """Like `endpoint`, but with all `known_nodes` and the current `shard_map`. A client that is
-        created from it can reach each shard even if the other shards are down. With
-        `redirect=False`, a client asks only its first server, so this is just `endpoint`."""
+        """Like `endpoint`, but with what the client has learned since: all `known_nodes`, and the
+        current `shard_map`. Prefer it if the first addresses, or some shards, may be down when the
+        new client starts. With `redirect=False`, this is the same as `endpoint`."""
         if not self.endpoint.redirect:
             return self.endpoint
         # The field `store` holds the shard map and its age.

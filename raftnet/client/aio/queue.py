@@ -145,16 +145,18 @@ class AsyncQueue:
             async for message in queue.consume():
                 await work(message.text)
 
-        A message is acknowledged when the loop asks for the next one. If `break`, `return`, an
-        exception or a cancellation ends the loop, the current message returns to the queue, and no
-        reason is recorded. To record the exception, put `async with message:` inside the loop. That
-        block acknowledges the message at its end, or nacks it with the exception as the reason. You
-        can also await the message's ack, nack and extend. While a message's `async with` block is
-        open, only that block settles the message.
+        A message is acknowledged when the loop asks for the next one, unless you have settled it
+        with its own ack, nack or reject. If `break`, `return`, an exception or a cancellation ends
+        the loop, the current message returns to the queue, and no reason is recorded.
 
-        If a message took less than 0.1 s, neither the loop nor `async with message:` waits for the
-        reply to its acknowledgement. The next client call of the same asyncio task waits for that
-        reply, and so does closing the client.
+        To record the exception, put `async with message:` inside the loop. The block acknowledges
+        the message at its end. After an exception, it nacks the message with the queue's backoff
+        and lets the exception propagate; only Retry and Reject do not propagate. The loop never
+        settles a message whose block is open.
+
+        If a message took less than 0.1 s, its acknowledgement is sent without waiting for the
+        reply. The task's next client call waits for that reply, and so does closing the client. If
+        the lease had already ended, the loop logs a warning and sets `message.lost`.
 
         `lease_s`: how soon the messages are redelivered if this program dies. While it runs, a
             background task extends the leases, so do not block asyncio for that long.

@@ -132,7 +132,7 @@ class IdleCheck:
     def _has_vanished(self, connection: Connection) -> bool:
         """Return whether the remote machine neither acknowledges data nor sends anything."""
         if connection.arrived_bytes == connection.sent_bytes:
-            # No data is under way, and only then does TCP keepalive detect a vanished machine.
+            # No data is in flight, and only then does TCP keepalive detect a vanished machine.
             return False
         silent_ms = unanswered_ms(connection.sock)
         if silent_ms is None:  # no data is known to be unacknowledged
