@@ -119,12 +119,12 @@ class ClientBase:
 
         1. Read `resume_token`, and call `keep_replies()` before you close the client.
         2. Stop using that client, and create one new client with `resume=` set to the token.
-        3. Repeat the call with the same arguments, within five minutes.
+        3. Repeat the call with the same arguments, within five minutes of the write.
 
         The repeated call returns the original result, or executes the write if it was never
-        executed. Later than that, it still returns a result that the cluster has kept, which it
-        does for ten minutes. If the cluster no longer knows the outcome, the call raises
-        NoAnswerError. The token has the form `session:sequence:number`.
+        executed. The cluster keeps a result for ten minutes after the write. A call that comes too
+        late raises NoAnswerError, and executes nothing. The token has the form
+        `session:sequence:number`.
         """
         newest = self._caller.newest
         if newest is None:

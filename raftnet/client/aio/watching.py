@@ -91,7 +91,9 @@ class AsyncWatching(Outages):
     for`, inside `async with`, or call `close` when you are done.
 
     An Event has a `type`: "put", "deleted" or "expired" for a key, and "size" for a queue. `name`
-    is the key or queue, `value` or `text` the key's new value, and `index` a log index.
+    is the key or queue, `value` or `text` the key's new value, and `index` a log index. In a "size"
+    event, `version` is the number of ready messages, and `sizes` is (leased messages, delayed
+    messages, bytes of the ready messages).
 
     If the cluster no longer has the changes that a watch has missed, the watch yields an event of
     the type "gone". A *listing* follows: one event, with `listed` set, for each current key.
@@ -149,8 +151,9 @@ class AsyncWatching(Outages):
     @property
     def place(self) -> tuple[int, int] | None:
         """(log index, N) if the latest event was this watch's Nth change in that log entry, counted
-        from 1. None if it came from a listing. To continue without any repeated change, watch from
-        that index minus 1, and skip the first N events."""
+        from 1. None if it came from a listing. A transaction can make several changes in one entry,
+        and these are the changes that a continued watch may repeat. Most programs need only
+        `index`."""
         return super().place
 
     async def __aenter__(self) -> Self:
