@@ -117,14 +117,14 @@ class ClientBase:
         """A text that identifies the latest write of this thread or asyncio task, or None if it has
         sent none. Use it to repeat a write whose outcome is unknown, without executing it twice:
 
-        1. Read `resume_token`, and call `keep_replies()` before you close the client.
-        2. Stop using that client, and create one new client with `resume=` set to the token.
-        3. Repeat the call with the same arguments, within five minutes of the write.
+        1. Read `resume_token`. Call the client's `keep_replies()`, which sends no request.
+        2. Close that client, and create one new client with `resume=` set to the token.
+        3. Repeat the call with the same arguments. Other arguments raise MalformedError.
 
-        The repeated call returns the original result, or executes the write if it was never
-        executed. The cluster keeps a result for ten minutes after the write. A call that comes too
-        late raises NoAnswerError, and executes nothing. The token has the form
-        `session:sequence:number`.
+        Within five minutes of the write, the repeated call returns the original result, or executes
+        the write if it was never executed. After that, the cluster may no longer know the outcome.
+        The call then raises NoAnswerError with `resume` set to None, and does not repeat the write.
+        The token has the form `session:sequence:number`.
         """
         newest = self._caller.newest
         if newest is None:
@@ -132,8 +132,9 @@ class ClientBase:
         return str(Token(*newest))
 
     def forget_token(self) -> None:
-        """Set `resume_token` to None. A write that fails before it is sent leaves the token of the
-        previous write in place. To tell the two cases apart, call this before the write."""
+        """Set `resume_token` to None. If it is still None after the next write has failed, that
+        write was never sent. Without this call, the token would then be that of the previous write.
+        """
         self._caller.newest = None
 
     # --- state shared by all calls
