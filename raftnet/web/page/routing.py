@@ -32,6 +32,18 @@ def stream_of(call: Call) -> Stream:
     return stream
 
 
+async def shards_in_use(call: Call) -> list[int]:
+    """Return the numbers of the store's shards, which start at 1, or [0] for an unsharded cluster.
+    Raises Problem (404) if this process serves no dashboard."""
+    stream = stream_of(call)
+    if stream.report is None:
+        await stream.newest()  # the first poll also fills in the map, if the cluster is a shard
+    shard_map = call.service.store.map
+    if not shard_map:
+        return [0]
+    return list(shard_map.in_use())
+
+
 def page_route(path: str, answer: Any, *parameters: Parameter) -> Route:
     """Return a GET route that serves data for the dashboard. `answer` is its handler. Besides
     `parameters`, the route accepts `shard`, which selects a shard of a sharded store."""

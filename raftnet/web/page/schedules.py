@@ -27,7 +27,7 @@ from raftnet.web.http.messages import Problem, Response
 from raftnet.web.observer.sharedread import SharedRead
 from raftnet.web.page.jobs import lateness_s, schedule_row
 from raftnet.web.page.queues import link_to, path_of
-from raftnet.web.page.routing import number_up_to, stream_of
+from raftnet.web.page.routing import number_up_to, shards_in_use
 from raftnet.web.page.stream import Stream
 
 SHOWN = 100  # schedules per page
@@ -122,16 +122,11 @@ def schedules_object(
 
 async def get_schedules(call: Call) -> Response:
     """Return a page of the schedules, and the shards that could not be read."""
-    stream = stream_of(call)
     given = call.given
-    if stream.report is None:
-        await stream.newest()  # the first poll also fills in the map, if the cluster is a shard
-    shard_map = call.service.store.map
-    shards = [0]  # an unsharded cluster
-    if shard_map:
-        shards = list(shard_map.in_use())
+    shards = await shards_in_use(call)
     listings = await asyncio.gather(*(_listing(call, shard) for shard in shards))
-    if not shard_map and listings[0].schedules is None:
+    is_unsharded = shards == [0]
+    if is_unsharded and listings[0].schedules is None:
         raise Problem(503, "The cluster has no leader that responds. Retrying automatically.")
     return answers.document(
         schedules_object(

@@ -21,7 +21,7 @@ from raftnet.web.api.call import Call
 from raftnet.web.api.routes import Parameter, Route
 from raftnet.web.http.messages import Problem, Response
 from raftnet.web.page.queues import link_to
-from raftnet.web.page.routing import stream_of
+from raftnet.web.page.routing import shards_in_use
 
 _RUNNING_SHOWN = 100
 _WAIT_S = 3.0  # the wait for one shard, so that it does not hold up the others
@@ -46,13 +46,7 @@ async def _figures(call: Call, shard: int) -> Figures:
 async def get_tasks(call: Call) -> Response:
     """Return the tasks, the longest running jobs, and the reasons why the figures may be
     incomplete."""
-    stream = stream_of(call)
-    if stream.report is None:
-        await stream.newest()  # the first poll also fills in the map, if the cluster is a shard
-    shard_map = call.service.store.map
-    shards = [0]  # an unsharded cluster
-    if shard_map:
-        shards = list(shard_map.in_use())
+    shards = await shards_in_use(call)
     figures_of_shards = await asyncio.gather(*(_figures(call, shard) for shard in shards))
 
     figures = Figures()
