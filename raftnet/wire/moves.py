@@ -86,7 +86,7 @@ class Totals(NamedTuple):
 
 
 class Load(NamedTuple):
-    """What it takes to move some queues and keys.
+    """The size of some queues and keys, from which the cost of moving them is computed.
 
     `size` is an upper bound of their bytes in a parcel. `objects` is the memory that they need
     besides their data, in bytes. `totals` counts their keys, schedules and other limited items.

@@ -20,7 +20,7 @@ from raftnet.wire.surveys import POOL_FOLDER
 OUTCOMES = ("done", "failed", "retry", "waiting", "cancelled", "interrupted")
 EDGES_S = [10 ** (step / 20 - 4) for step in range(201)]  # the upper ends of the buckets
 _HALF_BUCKET = 10 ** (1 / 40)  # the factor between the middle of a bucket and its upper end
-# These two stand in the place of a task's name.
+# These two are used instead of a task's name.
 UNKNOWN = "(unknown)"
 FUNCTION = "(function)"
 FAILURES_MIN = 5  # a task counts as failing only after this many failures

@@ -24,8 +24,8 @@ _READ_BYTES_MAX = 4 * 1024 * 1024  # for each of these lengths
 async def body_previews(
     queue: AsyncQueue, leader: str, messages: list[Listed], length: int
 ) -> list[Listed]:
-    """Return all of the messages without their envelopes. Where an envelope took up the preview,
-    read the message again, to get the first `length` bytes of its body.
+    """Return the messages without their envelopes. If an envelope has filled a message's preview,
+    read that message again, to get the first `length` bytes of its body.
 
     A preview stays shorter, or empty, if its message has left the queue or too many bytes would
     have to be read."""

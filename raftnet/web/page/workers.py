@@ -244,7 +244,7 @@ class Survey:
 
     def merged(self, wider: "Survey") -> "Survey":
         """Return a copy of this survey, with the consumers and queues of `wider` added. `wider`
-        covers more queues. Where both have data for a queue, this survey's data is used."""
+        covers more queues. If both have data for a queue, this survey's data is used."""
         both = copy.copy(self)
         both.rates = wider.rates | self.rates  # the momentary rates of deliveries
         both._last_seen = wider._last_seen | self._last_seen
