@@ -117,14 +117,16 @@ class ClientBase:
         """A text that identifies the latest write of this thread or asyncio task, or None if it has
         sent none. Use it to repeat a write whose outcome is unknown, without executing it twice:
 
-        1. Read `resume_token`. Call the client's `keep_replies()`, which sends no request.
-        2. Close that client, and create one new client with `resume=` set to the token.
-        3. Repeat the call with the same arguments. Other arguments raise MalformedError.
+        1. Read `resume_token`. It has the form `session:sequence:number`.
+        2. Call `keep_replies()`, and close the client. The cluster stores the result of the write,
+           and without `keep_replies()`, closing the client would delete that result.
+        3. Create one new client with `resume=` set to the token.
+        4. Repeat the call with the same arguments. Other arguments raise MalformedError.
 
-        Within five minutes of the write, the repeated call returns the original result, or executes
-        the write if it was never executed. After that, the cluster may no longer know the outcome.
-        The call then raises NoAnswerError with `resume` set to None, and does not repeat the write.
-        The token has the form `session:sequence:number`.
+        The repeated call returns the original result, or executes the write if it was never
+        executed. This works for at least four minutes after the write. If the cluster no longer
+        knows the outcome, the call executes nothing, and raises a NoAnswerError whose attribute
+        `resume` is None.
         """
         newest = self._caller.newest
         if newest is None:
@@ -132,9 +134,9 @@ class ClientBase:
         return str(Token(*newest))
 
     def forget_token(self) -> None:
-        """Set `resume_token` to None. If it is still None after the next write has failed, that
-        write was never sent. Without this call, the token would then be that of the previous write.
-        """
+        """Set `resume_token` to None. Call this before a write that you may want to resume. If that
+        write fails before it is sent, you then cannot mistake the previous write's token for its
+        token."""
         self._caller.newest = None
 
     # --- state shared by all calls

@@ -151,9 +151,10 @@ class AsyncQueue:
 
         To record the exception, put `async with message:` inside the loop. The block acknowledges
         the message at its end. After an exception, it nacks the message with the queue's backoff
-        and lets the exception propagate. To stay in the loop, raise raftnet.client.Retry for a
-        retry, or raftnet.client.Reject for a dead letter. The loop never settles a message whose
-        block is open.
+        and lets the exception propagate. After a cancellation or Ctrl-C there is no backoff. If the
+        exception was caused by the nodes' full memory, the message is released instead. To stay in
+        the loop, raise raftnet.client.Retry for a retry, or raftnet.client.Reject for a dead
+        letter. The loop never settles a message whose block is open.
 
         If a message took less than 0.1 s, its acknowledgement is sent without waiting for the
         reply. The task's next client call waits for that reply, and so does closing the client. If

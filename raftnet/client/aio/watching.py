@@ -151,9 +151,10 @@ class AsyncWatching(Outages):
     @property
     def place(self) -> tuple[int, int] | None:
         """(log index, N) if the latest event was this watch's Nth change in that log entry, counted
-        from 1. None if it came from a listing. A transaction can make several changes in one entry,
-        and these are the changes that a continued watch may repeat. Most programs need only
-        `index`."""
+        from 1. None if it came from a listing. Most programs need only `index`.
+
+        A transaction can make several changes in one entry, and a continued watch may repeat them.
+        To avoid that, watch from this log index minus 1, and skip the first N events."""
         return super().place
 
     async def __aenter__(self) -> Self:
