@@ -117,7 +117,8 @@ class ObserverTest(ApiCase):
         silent = self.cluster.nodes[2]
         answered = (await self.observer.look()).status["nodes"][2]["answered"]
         silent.handlers[Kind.STATUS] = lambda _: SILENT_AFTER
-        with mock.patch.object(contact, "NODE_S", 0.05):
+        # Without `_ROUND_TRIPS=0`, a slow first answer would raise the limit above `NODE_S`.
+        with mock.patch.multiple(contact, NODE_S=0.05, _ROUND_TRIPS=0):
             node = (await self.observer.look()).status["nodes"][2]
         self.assertEqual(
             (node["reachable"], node["numbers"], node["answered"]), (False, {}, answered)
