@@ -53,6 +53,11 @@ class ReadmeTest(unittest.TestCase):
     def test_in_zsh(self):
         self.follow_readme("zsh")
 
+    def test_a_background_job_cannot_split_a_printed_line(self):
+        program = "import os; print('one', end=''); os.system('echo other'); print(' line')"
+        with Shell(self.folder, self.variables | {"PYTHONUNBUFFERED": "1"}) as shell:
+            self.assertEqual(shell.run(f'python3 -c "{program}"'), (0, "other\none line\n"))
+
     def follow_readme(self, shell_name):
         start, *others = blocks.read("README.md")
         first = self.enterContext(Shell(self.folder, self.variables, shell_name))

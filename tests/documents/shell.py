@@ -16,6 +16,14 @@ from typing import Self
 LIMIT_S = 300.0  # only a guard against hanging
 _PROMPT = re.compile(r"\[status (\d+)\]\n")
 _COLOUR = re.compile(r"\x1b\[[\d;]*m")
+_SETTINGS = {
+    "TERM": "dumb",
+    "HISTFILE": "",
+    "VIRTUAL_ENV_DISABLE_PROMPT": "1",
+    # Containers often set this variable. `print` then writes the text and the newline separately,
+    # and a line of a background job can land between them.
+    "PYTHONUNBUFFERED": "",
+}
 # Without start-up files and line editing. Each prompt shows the last exit status.
 _COMMANDS = {
     "bash": ["PS1=", 'PROMPT_COMMAND=echo "[status $?]"', "bash", "--norc", "--noediting"],
@@ -47,7 +55,7 @@ class Shell:
             stdin=theirs,
             stdout=theirs,
             stderr=theirs,
-            env=variables | {"TERM": "dumb", "HISTFILE": "", "VIRTUAL_ENV_DISABLE_PROMPT": "1"},
+            env=variables | _SETTINGS,
         )
         os.close(theirs)
         self._output = b""
