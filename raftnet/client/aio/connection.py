@@ -53,23 +53,24 @@ class AsyncConnection(asyncio.BufferedProtocol):
         self.address = address
         self.grant = ROOT_GRANT  # the connection's rights: all, unless a token limits them
         self.cluster_id = NO_CLUSTER
-        self.name = ""
+        self.name = ""  # the node's own name: its address for other nodes
         self.sharding = 0  # a Sharding value: whether the node's cluster is a shard
-        self.round_trip_s = 0.0
-        self._tls = won.tls
+        self.round_trip_s = 0.0  # how long the node took to answer the greeting
+        self._tls = won.tls  # None if the connection is not encrypted
         self._first_answer = won.answer
-        self._heard_at = 0.0
-        self._written_bytes = 0
+        self._heard_at = 0.0  # when the node last showed a sign of life (see `active_at`)
+        self._written_bytes = 0  # all bytes passed to the transport, including unsent ones
         # The bytes that had been sent when the method `active_at` last found others stuck in the
         # write buffer. Any further byte shows that the node is alive. math.inf if none were stuck.
         self._sent_when_stalled = math.inf
         self._buffer = memoryview(bytearray(_READ_BYTES))
         self._reader = FrameReader()
         self._transport: asyncio.Transport | None = None
+        # The subscriber's callbacks, which `subscribe` sets.
         self._on_frames: Callable[[list[Frame]], None] = self._keep
         self._on_end: Callable[[Exception], None] | None = None
         self._kept: list[Frame] = []  # frames that arrived while there was no subscriber
-        self._waiter: asyncio.Future[None] | None = None
+        self._waiter: asyncio.Future[None] | None = None  # `_wait_for_change` awaits this future
         self._error: Exception | None = None  # why the connection ended
 
     # --- called by the event loop

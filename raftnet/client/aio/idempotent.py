@@ -301,14 +301,15 @@ class IdempotentClient(AsyncClient):
     def __init__(
         self, client: AsyncClient, perform: Callable[[Command[Any]], Awaitable[Any]]
     ) -> None:
-        # No super().__init__: this client owns nothing that must be closed.
+        # No super().__init__: this client owns nothing that must be closed. So the attributes that
+        # the inherited methods need are set here, mostly to those of `client`.
         self._client = client
         self._perform_once = perform
-        self._command_counter = itertools.count()
+        self._command_counter = itertools.count()  # lets `_send` refuse a second command
         self.servers = client.servers
         self._nodes = client._nodes
         self._timeout_s = client.timeout_s
-        self._links = None
+        self._links = None  # this client has no connections of its own
         self._client_state = _OldestFormsState(client._nodes)
         self._routes = client._routes
         self._client_state.routes = client._routes

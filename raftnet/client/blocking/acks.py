@@ -119,7 +119,12 @@ class BlockingAcks(AckPipeline):
 
     def _settle(self) -> None:
         """Wait for all acknowledgements. The thread that runs the consume() loop calls this before
-        it sends any other request."""
+        it sends any other request.
+
+        After a timeout, that other request has no time left, so it fails with NoAnswerError and is
+        not sent. Any other error is ignored, and the request is sent and gets its own result. The
+        unconfirmed acknowledgements are kept and sent again later, and `finish` warns if they are
+        never confirmed."""
         if self._process != this_process():  # a forked child leaves them to its parent
             self._unregister()
             return

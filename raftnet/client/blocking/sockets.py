@@ -74,14 +74,14 @@ class Dial:
 
     def __init__(self, endpoint: Endpoint, info: AddressInfo, greets: bool = True) -> None:
         family, kind, protocol, _, self.socket_address = info
-        self.tls = authentication.start_tls(endpoint)
+        self.tls = authentication.start_tls(endpoint)  # None if the endpoint has no credential
         self.opening = b""
         if self.tls is not None:
             self.opening = self.tls.handshake()
         elif greets:
             self.opening = endpoint.greeting()
-        self.is_connecting = True
-        self.sent_at = 0.0
+        self.is_connecting = True  # until `send_opening` is called on the connected socket
+        self.sent_at = 0.0  # when `opening` was sent
         self.answer = b""
         self.socket = new_socket(family, kind, protocol)
         self.socket.setblocking(False)

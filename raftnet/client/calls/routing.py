@@ -500,10 +500,13 @@ class Router:
 
         Each shard says which slots its page covers, so that every slot is listed exactly once, even
         if it moves meanwhile. A page is (whether more rows follow, rows).
+
+        This also sets `caller.read_index`, the log index at which the latest read was served.
         """
 
         def read(caller: CallerState, body: bytes) -> Any:
             owned, plain_reply = split_part(body)  # the shard's set of slots, and the rest
+            # `question.read` stores this shard's log index in `caller.read_index`.
             return owned, question.read(caller, plain_reply), caller.read_index
 
         command = question.body[1:]  # without the READ's mode
@@ -512,15 +515,18 @@ class Router:
             body=requests.encode_read(requests.READ_PARTIAL, command), read=read
         )
         while True:
-            # Each page with the set of slots whose rows to use, or with None to use all its rows.
+            # Each page, with the set of slots whose rows `merge` must keep. That set is None if the
+            # page overlaps no earlier one, and `merge` then keeps all of its rows.
             pages: list[tuple[Page, int | None]] = []
             read_indexes = []
-            unlisted = slots
+            unlisted = slots  # the slots that no page has covered yet
             while unlisted:
                 slot = unlisted.bit_length() - 1  # the highest one
                 nodes = yield from self.owner(slot)
                 try:
                     # `about` lets the client look for the slot's new owner if this shard is down.
+                    # With `needs_all_shards`, `_page` gives up on a dead shard early, and its error
+                    # says that the listing needs every shard.
                     owned, page, read_index = yield from self._page(
                         nodes,
                         shard_question._replace(about=slot),
@@ -541,7 +547,8 @@ class Router:
                 if not owned & (1 << slot):  # the client's map is out of date
                     yield from self.locate(slot, nodes)
                 unlisted &= ~owned
-            # The shards have separate logs, but there is room for only one index. Use the first.
+            # Each shard has its own log and so its own index, but `read_index` holds only one. Use
+            # the index of the first page.
             self.caller.read_index = read_indexes[0]
             limit = int.from_bytes(question.body[-_LIMIT_BYTES:])  # the command's row limit
             has_more, rows = merge(pages, limit)

@@ -24,13 +24,17 @@ def record_failure(
     must be settled. `is_unstarted` means that this worker could not start the task."""
     control = store.control
     if not control.forced_cause:  # no cancel or time limit has stopped the job
-        if is_unstarted:  # leave the job to a worker with other code, without using an attempt
+        if is_unstarted:
+            # This worker may lack the task, or have a version with other parameters, as during a
+            # deployment. Another worker may be able to run the job, so release it without using an
+            # attempt. The call counts these releases in a key, up to the queue's delivery limit.
             control.ending_without_start = retrying.ending_without_start(store.message, error)
         elif control.exception_cause is Cause.SHUTDOWN:
             forgiving.forgive_this_attempt(store)
         else:  # find out how many earlier attempts do not count towards `retries`
             forgiving.count_failure(store, error)
     inbox.reopen(error)  # if a bad event has caused the error, let it be sent again
+    # Try to store the job's unsaved state, and to record that it no longer waits for any event.
     settling.prepare_retry(store, inbox)
 
     ending = control.ending(store.message, error)

@@ -1,6 +1,6 @@
 """Run: one delivery of a task's message. It calls the function inside its hooks and integrations.
 
-The other jobs of a run have modules of their own:
+Other modules handle the remaining parts of a run:
 
     skipping.py    before the call: settles a message whose task must not run
     stepguard.py   around each step: stops for a cancel or a shutdown, and watches Django's commits
@@ -76,20 +76,21 @@ class Run:
         self.body = body
         self.app = app
         self.app_tasks = app_tasks
-        self.connection = app.connection
+        self.connection = app.connection  # provides the app's clients
         # For `job`. In a call of on_failure, builtin.py sets these to those of the failed job.
         self._job_id = message.id
         self._attempt = message.deliveries
 
-        self.store = Checkpoints(message, self.connection.now)
-        self.state = RunState(self.store)
-        self.inbox = Inbox(self.store)
-        self.control = self.store.control
+        self.store = Checkpoints(message, self.connection.now)  # the job's stored steps
+        self.state = RunState(self.store)  # this run's running steps, waits and follow-ups
+        self.inbox = Inbox(self.store)  # the events that are sent to the job
+        self.control = self.store.control  # the state that the job shares with its worker
         self.control.policy = task.policy
         self.guard = StepGuard(self.state, task.policy.attempts)
+        # A *child* is a job that another task has started with `gather`.
         is_child = bool(skipping.gather_marker(body))
         self._completion = Completion(self.state, self.inbox, self.connection, is_child)
-        self._hooks = None
+        self._hooks = None  # the context managers of `App(around=...)`, if there are any
         if app.around:
             self._hooks = Hooks(app.around, lambda: self._fault)
 
@@ -101,7 +102,7 @@ class Run:
         # A fault is raised later, inside the hooks, so that they see it.
         self._fault: Exception | None = fault
         try:
-            note = None
+            note = None  # facts about pydantic models that the arguments' JSON omits
             if notes.FIELD in body:
                 note = notes.unpack(body[notes.FIELD])
             self._args, self._kwargs = task.signature.decode_arguments(
@@ -112,7 +113,10 @@ class Run:
             self._kwargs = body["kwargs"]
             self._fault = fault or error
         self.is_unable = self._fault is not None  # this worker cannot start the task
-        self.is_preparing = False  # while DjangoRun sets this, an exception uses no retry
+        # DjangoRun keeps this true until it has found the task and checked its arguments. An
+        # exception in that time is not the task's fault, so the task's options `retries` and
+        # `retry_on` do not apply to it (see `_cause_of`).
+        self.is_preparing = False
 
     @property
     def loops(self) -> "Loops":

@@ -55,17 +55,18 @@ class Room:
     def __init__(self, limits: Limits) -> None:
         self.limits = limits
         self.heads = Heads()  # formats the status line and headers of responses
+        # All connections read into this one buffer, and copy their bytes out of it at once.
         self.buffer = memoryview(bytearray(limits.read_bytes_max))
         self.now = 0.0
-        self._last_tick = time.monotonic()
-        self.is_stopping = False
+        self._last_tick = time.monotonic()  # the real time of the last call of `look`
+        self.is_stopping = False  # the server sets this when its shutdown begins
         self.empty = asyncio.Event()  # set while there is no connection
         self.empty.set()
         self.connections: set[Connected] = set()
         self.idle: dict[Connected, None] = {}
         self._slow_readers: dict[Unread, None] = {}
         self._body_bytes = 0  # of all requests in flight whose body exceeds `small_body_bytes`
-        self._unread_bytes = 0
+        self._unread_bytes = 0  # the bytes in the write buffers of all connections
         self.look()  # the clock's first tick, which also sets the Date header
 
     def look(self) -> None:

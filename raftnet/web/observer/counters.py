@@ -128,8 +128,12 @@ class RateWindow:
 
     def __init__(self, span_s: float) -> None:
         self._span_s = span_s
+        # The minimum time between two samples. It keeps their number small, however often the
+        # queues are scanned.
         self._apart_s = max(APART_S, span_s / _SAMPLES)
-        self._samples: deque[Counters] = deque()  # the oldest first
+        self._samples: deque[Counters] = deque()  # the scans that are kept, the oldest first
+        # The newest scan, even if it was not kept as a sample. Rates are computed from a sample to
+        # this scan. It is None until the first call of `add`.
         self.latest: Counters | None = None
 
     def add(self, counters: Counters) -> None:

@@ -67,9 +67,11 @@ class PoolCore:
         self.polling = Polling(self.jobs, self._outbox)
         self._suspects = Suspects(settings, self.workers)
         self._batching = Batching(settings, self.jobs, shards)
+        # A *round* extends the leases of all unsettled messages, with one request for each *route*
+        # (see actions.py). This is the time of the next round.
         self._extend_all_at = 0.0
-        self._extend_at = 0.0  # the same, or earlier for the failed routes
-        self._failed_routes: set[str] = set()  # whose last Extend has failed
+        self._extend_at = 0.0  # the next round, or an earlier retry for the failed routes
+        self._failed_routes: set[str] = set()  # the routes whose last Extend has failed
         self._extending: set[str] = set()  # the routes with an Extend in flight
 
     @property

@@ -52,10 +52,14 @@ class Polling:
     def holds(self, job: Job, now: float) -> bool:
         """Return whether a redelivered message has to wait for a poll.
 
-        If no poll of the message's queue is in flight, send one.
+        If no poll of the message's queue is in flight, send one. If the message has to wait, set
+        `held_until` to the end of its hold. `PoolCore.wake_at` includes that time, so the pool
+        tries to start the job then, even if the poll is still unanswered.
         """
         queue = job.message.queue
         if queue not in self._poll_sent_at:
+            # Only the READY jobs (those that wait for a worker) need `is_polled` from this poll.
+            # The cancel requests that it finds still apply to all unfinished jobs of the queue.
             ready = [other for other in self._jobs.by_state[READY] if other.message.queue == queue]
             self._send_poll(queue, ready, now)
         held_until = self._poll_sent_at[queue] + HOLD_S

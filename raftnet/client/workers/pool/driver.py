@@ -1,5 +1,7 @@
 """Driver: passes the workers' reports and the time to the core, and carries out its actions.
 
+The *core* (core/core.py) holds the pool's jobs and makes its decisions, but does no I/O.
+
 An action is an Order for a worker process, or a Request for the cluster. In a turn, the driver asks
 the core for the actions that are due, and starts them. channel.py describes the reports.
 """
@@ -47,7 +49,7 @@ class Driver:
         retention: Retention | None = None,
     ) -> None:
         self.core = PoolCore(settings, cluster)
-        self.advisor = Advisor(self.core, cluster)
+        self.advisor = Advisor(self.core, cluster)  # suggests an option if a backlog lasts
         self._log = log
         self._on_end = on_end
         self._stores_tracebacks = stores_tracebacks
@@ -55,10 +57,11 @@ class Driver:
         self._history: History | None = None
         if retention is not None:
             self._history = History(retention, cluster, log, self._loop.time)
+        # The broker sends the core's requests to the cluster, and passes the answers back.
         self._broker = Broker(self.core, cluster, log, self._loop.time, self._history)
-        self.publisher = self._broker.publisher
-        self._tracebacks = Tracebacks(cluster, log)
-        self._processes: dict[Worker, WorkerProcess] = {}
+        self.publisher = self._broker.publisher  # writes the pool's statistics to the cluster
+        self._tracebacks = Tracebacks(cluster, log)  # stores the tracebacks of failed jobs
+        self._processes: dict[Worker, WorkerProcess] = {}  # by the core's record of each worker
         # The requests in flight, by the asyncio task that sends each. No key is ever None; the type
         # only has to accept the result of asyncio.current_task().
         self._requests: dict[asyncio.Task[None] | None, Request] = {}

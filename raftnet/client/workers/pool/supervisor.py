@@ -5,7 +5,9 @@ That process describes its app, which may choose the pool's queues and cluster, 
 The other processes start when the first one is ready.
 
 Each of the pool's processes has a keeper: an asyncio task that replaces the process when it ends.
-With `--preload`, a keeper first starts the template (forking.py), unless that is running.
+
+With `--preload`, the workers are forked from the *template* (forking.py): a process that loads the
+user's code once, and runs no job. A keeper first starts the template, unless that is running.
 """
 
 import asyncio
@@ -83,13 +85,16 @@ class Supervisor:
         # This driver is replaced when the first process has described its app.
         self._create_driver(cluster, app_queues=[])
         self._is_serving = False  # the cluster and the queues are final
+        # Whether the app's settings and schedules are applied, or have failed permanently.
         self._is_deployed = False
+        # The workers that are starting or running. A template is here only while it starts.
         self._processes: list[WorkerProcess] = []
         self._template: TemplateProcess | None = None  # the newest one that became ready
         self._template_lock = asyncio.Lock()  # held while a template starts
+        # The `_watch_template` tasks: one for each template, from when it is ready until it exits.
         self._template_watches: set[asyncio.Task[None]] = set()
-        self._connecting: asyncio.Task[None]
-        self._advising: asyncio.Task[None] | None = None
+        self._connecting: asyncio.Task[None]  # runs `_connect`, and later `_answer_described`
+        self._advising: asyncio.Task[None] | None = None  # waits for advice on options, and logs it
         self._orphans = Orphans()
         self._tasks: set[asyncio.Task[None]] = set()  # the keepers, and `_connecting`
         self._ready_count = 0  # the keepers whose first process is ready
@@ -99,7 +104,7 @@ class Supervisor:
         # over. It is END_S after the shutdown's start or the last exit of a process.
         self._settle_until = 0.0
         self._stopping = asyncio.Event()
-        self._hurried = asyncio.Event()
+        self._hurried = asyncio.Event()  # set if the shutdown must not wait for running jobs
         self._error: BaseException | None = None  # the first error that ends the pool
 
     def _create_driver(self, cluster: Cluster, app_queues: list[str]) -> None:
@@ -440,9 +445,11 @@ class Supervisor:
         self._driver.turn()
 
     async def _end_template(self) -> None:
-        """Let the template exit. Call it after the workers, whose exit statuses it reports."""
+        """Tell the template of `--preload` to exit, and wait until every template has exited.
+
+        Call this after the workers have ended, because the template reports their exit statuses."""
         if self._template is not None:
-            self._template.retire()
+            self._template.retire()  # ends its input, and kills it if it does not exit in time
         await asyncio.gather(*self._template_watches)
 
     # --- shutting down

@@ -82,8 +82,10 @@ class Runner:
         self._client = client
         self._function = function
         self._startup = startup
+        # `startup.version` is the channel version that the pool understands. It may be older than
+        # this worker's, if raftnet was upgraded while the pool was running.
         self._pool_speaks_v3 = startup.version >= 3  # or a later version
-        self._app: Application | None = None
+        self._app: Application | None = None  # None if the pool serves a single function
         self._is_async = False  # whether the function is async; False for an app
         if isinstance(function, Application):
             self._app = function
@@ -95,8 +97,9 @@ class Runner:
         if startup.version >= 2:
             self._signal_counter = SignalCounter()
         self._async_jobs: AsyncJobs | None = None  # created when it is first needed
-        self._unfinished: dict[int, LeasedMessage] = {}  # by delivery number
-        self._interrupter = Interrupter()
+        # The messages that this process has received and not yet finished, by delivery number.
+        self._unfinished: dict[int, LeasedMessage] = {}
+        self._interrupter = Interrupter()  # raises a cancel or a soft limit inside a plain job
         self._usage_baseline = _read_clocks()  # the start of the period for the next Usage
         self._last_job_ended_at = 0.0
 
