@@ -51,8 +51,10 @@ class ConnectionRights:
         self._watches = watches
         self.is_required = state.start.is_secured
         self.roots: set[object] = set()  # connections that are never checked
-        self.rights: dict[object, Rights] = {}  # of all other connections
-        self.ending: dict[object, tuple[ErrorCode, str]] = {}  # connections to close, and why
+        self.rights: dict[object, Rights] = {}  # of the other connections, until their token ends
+        # The connections whose token has ended, and that `close_some` has yet to close. Each has
+        # the error with which its frames are refused meanwhile.
+        self.ending: dict[object, tuple[ErrorCode, str]] = {}
         # The tokens with open connections: (name, ID) -> (rights, connections in order of arrival).
         self._tokens: dict[tuple[str, int], tuple[Rights, dict[object, None]]] = {}
         self._removals = -1  # the machine's count of removed tokens at the last `follow_removals`

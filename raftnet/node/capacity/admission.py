@@ -71,7 +71,7 @@ class Admission:
         self._gateway = gateway
         self._memory = memory
         self._config = config
-        self._allowances = Allowances(state, gateway, memory)
+        self._allowances = Allowances(state, gateway, memory)  # controls the throttle
         # The line leaves room above it for the whole reserve for small writes (memoryreserve.py).
         # By default that reserve has 5 % and must end by 98 %, so the line is at 93 %.
         self._line_percent = config.reserve_end_percent_max - config.reserve_percent
@@ -83,13 +83,16 @@ class Admission:
         self._link_requests: list[tuple[Waiter, int]] = []
         self._link_count = 0  # the sum of those numbers
         self._remeasure_bytes = 0  # if more than this is pending, a new measurement is useful
-        self._measured_ms: int | None = None  # None: measure before the next request
+        # The time of the last measurement. If it is None, the next request causes a measurement.
+        self._measured_ms: int | None = None
         self._waiting_bytes = 0  # the total size of the waiting requests
         # The three dicts are keyed by `_order_key`, which is usually the session.
-        self._waiting: dict[object, deque[_Request]] = {}
+        self._waiting: dict[object, deque[_Request]] = {}  # the deferred requests, oldest first
         self._waiting_since_ms: dict[object, int] = {}  # when the first request began to wait
         # Requests whose estimate takes several loop turns: the body, and the estimate so far.
         self._partial_estimates: dict[object, tuple[bytes, Growth]] = {}
+        # The gateway calls `admits`, `holds` and `drop` on its `gate`. It gets no spare memory
+        # until the first measurement, and loses it whenever Memory has new figures.
         gateway.gate = self
         gateway.spare_bytes = 0
         memory.on_change = self._forget_measurement
@@ -182,7 +185,7 @@ class Admission:
                 return None
         if growth.parcel_limit:  # the request is a PACK
             lowered = self._with_lower_limit(body)
-            if lowered != body:
+            if lowered != body:  # submit the new body instead; the gateway calls `admits` again
                 self._gateway.request(waiter.client, waiter.request_id, lowered)
                 return None
 

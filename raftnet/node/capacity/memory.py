@@ -157,10 +157,11 @@ class Memory:
         self._watches = watches
         self._snapshots = snapshots
         self._config = state.config.memory
-        self._measure = measure if self._config.limit_bytes else None
+        self._measure = measure if self._config.limit_bytes else None  # None without a memory limit
         self._used = 0  # this node's bytes in use, as last measured
 
-        # The other voters, by the address at which they were asked.
+        # The leader's records of the other voters, by the address at which they were asked. `told`
+        # stores each voter's latest memory report in `_reports`, and its disk report in `_disks`.
         self._reports: dict[str, MemoryUse] = {}
         self._own_used_at_report: dict[str, int] = {}  # `_used` when each report arrived
         self._disks: dict[str, DiskUse] = {}
@@ -170,13 +171,16 @@ class Memory:
         self._memory_gauge = _Gauge(self._config)
         self._disk_gauge = _Gauge(self._config)
         self.refusal = ""  # the error text for clients; "": nothing is refused
-        self.reserve = Reserve()
-        self.on_change: Callable[[], None] = lambda: None  # called after each `_judge`
+        self.reserve = Reserve()  # `_judge` sets its size, and Admission admits small writes to it
+        # This is called after each `_judge`. Admission sets it, to learn that its last measurement
+        # is outdated.
+        self.on_change: Callable[[], None] = lambda: None
         self.percent = 0  # the usage of the fullest voter, in percent of its limit
-        self.full_percent = self._config.full_percent
+        self.full_percent = self._config.full_percent  # the level FULL begins at this usage
         self._uses: list[_Use] = []  # the voters' memory usage; empty if it is not known
 
-        self._peak_state_bytes = 0  # since free memory was last returned to the system
+        # `_track_shrinking` uses these three to decide when to return free memory to the system.
+        self._peak_state_bytes = 0  # the largest size of the state since its last step of shrinking
         self._has_shrunk = False  # whether the state has shrunk since the log was last compacted
         self._snapshot_index = 0  # where the last finished snapshot ends, when last checked
 

@@ -14,6 +14,8 @@ A *receipt* names a lease in a command. The *head* of an enqueue is the fields b
 
 A *link* is a subscription or a configuration that is admitted but not applied yet, and that can
 make later enqueues more expensive.
+
+A *parcel* is the data that a PACK command collects for a move to another shard.
 """
 
 from collections.abc import Callable
@@ -90,7 +92,14 @@ class Growth:
         self._executor = executor
         self._offset = REQUEST_HEAD_BYTES  # where in the request `add_request` continues
         self._commands_this_call = 0  # counted by the running `add_request`, which limits its work
-        self._counted_once: set[object] = set()  # the queues, indexes, leases and keys so far
+        # Several commands may create or remove the same thing, which must count only once. This set
+        # has a marker for each such thing that is counted already:
+        # - a new queue: its name;
+        # - a new index of a queue: (name, "index"), (name, "ids") or (name, priority);
+        # - a replaced or deleted value: (key, "key");
+        # - an acknowledged lease: its delivery number;
+        # - the reply to reads, and a queue for dead letters: "reply" and "dead letters".
+        self._counted_once: set[object] = set()
         # ACKs and puts that are decoded only if `is_exchange` needs to know what they remove.
         self._undecoded_acks: list[bytes] = []
         self._undecoded_puts: list[bytes] = []
@@ -100,15 +109,22 @@ class Growth:
         self.links = links
         self.changes_links = False
         self.bytes = self._freed = 0
-        # The memory for the bodies of acknowledged and of new plain messages. Bodies may be paged
-        # or shared, so these are kept apart (see net_bytes).
+        # The memory for the bodies of acknowledged and of new plain messages. An acknowledged body
+        # may be on disk, or shared with other queues, and then frees no memory. So it is not in
+        # `_freed`, and `net_bytes` subtracts it only up to the size of the new plain bodies. Those
+        # are in `bytes` too.
         self._acked_body_bytes = self._plain_body_bytes = 0
         self.others = 0
         self.brought = self.taken = 0
         self.largest = 0
         self.parcel_limit = 0  # the most bytes to pack for a move to another shard; 0: no move
-        self.targets: dict[bytes, Queue] = {}  # the queues that get messages
-        self.zones: list[bytes] = []  # the time zones of the cron schedules that are set
+        # The queues that get messages, by name. Their sizes decide whether the commands may use the
+        # reserve of a full node (memoryreserve.py).
+        self.targets: dict[bytes, Queue] = {}
+        # The time zones of the cron schedules that the commands set. They are not part of the
+        # estimate. Admission refuses a zone that the leader does not know, and collecting the zones
+        # here saves it from decoding the commands again.
+        self.zones: list[bytes] = []
 
     def is_exchange(self) -> bool:
         """Return whether the commands bring at most slightly more data than they remove."""

@@ -60,9 +60,11 @@ class Ticker:
         self._clock = clock
         self._schedules: Schedules = state.machine.executor.schedules
         self._check = ScheduleCheck(state, clock)  # finds and reports schedules that cannot tick
-        self._skipped_ticks = SkippedTicks(state)
-        self._next_check_ms = 0
-        self._waiting: list[Plan] = list(self._schedules.by_next)  # a heap
+        self._skipped_ticks = SkippedTicks(state)  # counts and logs ticks that late schedules skip
+        self._next_check_ms = 0  # when `_check` runs next, by the node's clock
+        # A heap of the plans that wait for their time, the earliest first. `by_next` is sorted, so
+        # its copy is a valid heap. Plans of removed or replaced schedules are dropped only later.
+        self._waiting: list[Plan] = list(self._schedules.by_next)
         # Each item is (the gateway's record of a proposed request, the plans in that request).
         self._in_flight: deque[tuple[Waiter, list[Plan]]] = deque()
         # Each item is (when to retry by the node's clock, plan).
@@ -174,6 +176,7 @@ class Ticker:
             self._retry_later(plan, tick)
             return None
         command = encode_tick(tick)
+        # If the TICK fits, this also reserves its memory, so the caller must propose the command.
         growth = self._admission.admit_tick(command)
         if growth is None:
             self._retry_later(plan, Problem.MEMORY_FULL)
@@ -227,7 +230,7 @@ class Ticker:
         )
 
     def _retry_later(self, plan: Plan, problem: Problem) -> None:
-        self._check.note(plan, problem)
+        self._check.note(plan, problem)  # records the problem, and logs a warning if it is new
         self._retries.append((self._state.now_ms + _RETRY_MS, plan))
 
     def _may_retry(self) -> bool:

@@ -49,7 +49,7 @@ class CostlyRequests(Generic[Request]):
         # The estimated time at which the batch in flight will have been applied. From then on, the
         # next batch may be proposed even if `index` is still set.
         self._from_ms = 0
-        self._shared_until_ms = 0
+        self._shared_until_ms = 0  # the cluster counts as shared until then; `proposed` extends it
 
     def put(self, request: Request, cost: int, session: bytes, client: object) -> None:
         """Add a request after all that are waiting."""

@@ -48,7 +48,7 @@ class Questions:
         self._gateway = gateway
         self._figures = figures  # collects the node's numbers
         self._clock = clock
-        self._slice_s = state.config.gateway.reads_slice_ms / 1000
+        self._slice_s = state.config.gateway.reads_slice_ms / 1000  # one turn's time for answers
         # The waiting requests. Each item begins with the client and the request id.
         self._number_requests: deque[tuple[object, int]] = deque()
         self._pages: deque[tuple[object, int, QueuePage]] = deque()

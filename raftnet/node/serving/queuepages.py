@@ -15,8 +15,10 @@ first. The *tie rank* is 0 unless the list is sorted by `ready`. There it keeps 
 displacing existing ones.
 
 The dashboard asks for pages with `fold_dead`. These list NAME in place of its dead-letter queue
-NAME.dead, and omit deleted queues and most of the queues that Celery makes for its own use. The
-first page of an unfiltered scan also has the largest queues, and *notes* on queues with problems.
+NAME.dead, and omit deleted queues and most of the queues that Celery makes for its own use.
+
+The first page of a scan without filters and without `fold_dead` also has the largest queues, and
+*notes* on queues with problems.
 """
 
 from collections.abc import Sequence
@@ -192,22 +194,28 @@ class QueuePage:
         self._column: int | None = None  # the index of the sort column; None: sort by name
         if page.order:
             self._column = QUEUE_COLUMNS.index(page.order)
-        self._breaks_ties = page.order == "ready"
-        self._names: list[bytes] | None = None  # of all queues when the scan began
+        self._breaks_ties = page.order == "ready"  # whether the sort keys have tie ranks
+        # The names to visit. The first call of `go_on` collects them, so later queues are missed.
+        self._names: list[bytes] | None = None
         self._next_position = 0  # in `_names`
 
         # The sort keys of the queues that may be on the page. `_keep_best` drops the surplus.
         self._candidate_keys: list[_Key] = []
         self._worst: _Key | None = None  # a queue that sorts after this cannot be on the page
-        self._after: _Key | None = None  # the last queue of the previous page
+        # The sort key of the previous page's last queue, or None on the first page. `page.after` is
+        # only that queue's name. Its sort key also depends on the machine, so `_begin` sets this.
+        self._after: _Key | None = None
 
         # The totals of all queues that match the filters.
-        self._count = 0
-        self._sums: Sequence[int] = counts_of(_EMPTY)
-        self._events: Sequence[int] = NO_EVENTS
+        self._count = 0  # the number of queues that are listed on this page or any other
+        self._sums: Sequence[int] = counts_of(_EMPTY)  # the queues' counts, summed by column
+        self._events: Sequence[int] = NO_EVENTS  # the queues' events, summed likewise
         self._dead_ready = 0  # the ready messages in dead-letter queues with the default name
         self._paused_count = 0
-        self._dead_names_in_settings: set[bytes] = set()  # of dead-letter queues
+        # The dead-letter queues that the visited queues name in their settings. A custom name does
+        # not show that a queue holds dead letters, and several queues may share one. So the names
+        # are collected, and `_custom_dead_ready` sums their ready messages after the scan.
+        self._dead_names_in_settings: set[bytes] = set()
 
         self._seen: set[bytes] = set()  # the names visited so far; used only with `fold_dead`
         # Whether this is the first page of a scan without filters and without `fold_dead`. Only

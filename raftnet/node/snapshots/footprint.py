@@ -35,14 +35,17 @@ class Footprint:
         self._estimate_of_ordered = 0
         self._estimate_of_made = 0
         self._is_for_freeing_space = False  # whether this class asked for the last ordered snapshot
-        self._correction = 0, 0  # of an earlier snapshot: (estimated state size, real file size)
+        # The estimated state size and the real file size of an earlier snapshot. `made` sets them,
+        # and `update` raises the estimate if they show that it was too low.
+        self._correction = 0, 0
         # While the files are too large for the state: (lowest state size, its time in ms).
         self._lowest_size: tuple[int, int] | None = None
         # Free bytes, state bytes and index when the running snapshot was ordered.
         self._at_order: tuple[int, int, int] | None = None
         self._snapshot_running_ms = 0  # when a snapshot was last seen running
         self.state_bytes = 0  # the estimate, corrected by the real size of an earlier snapshot
-        self.free_bytes: int | None = None  # the space of a running snapshot counts as free
+        # The free disk space, or None if it is unknown. A running snapshot's space counts as free.
+        self.free_bytes: int | None = None
         self.wants_snapshot = False  # whether a snapshot should be taken to free disk space
 
     @property

@@ -56,7 +56,11 @@ class _Sum:
 
 
 class StateSize:
-    """The estimate for one machine, and the number of its messages if it has pages."""
+    """The estimate for one machine. `update` refreshes `bytes` and `messages`.
+
+    `messages` is the number of messages in all queues. It stays 0 until the machine begins to use
+    *pages*, the blocks in which message bodies are moved to disk.
+    """
 
     def __init__(self) -> None:
         self.bytes = self.messages = 0
@@ -123,8 +127,11 @@ def _sum_over_queues(
     queues = machine.executor.queues
     if not queues.by_name:
         return 0, b""
-    # The listing stops after `limit` queues. It skips empty queues, at most `passes` of them. If it
-    # stops for that reason, `is_cut` is true, and it still lists at least one name.
+    # `listing` returns up to `limit` pairs (name, ready messages). It skips queues that have no
+    # messages, settings or subscribers. Its argument `passes` is the most queues that it may skip,
+    # and is unrelated to this module's passes. If it would have to skip more, it stops, and
+    # `is_cut` is true. If it has skipped every queue until then, it lists the last skipped one, so
+    # that the next slice can begin after that name.
     listed, is_cut, _ = queues.listing(
         after, limit=SLICE_ITEMS, room=_ANY_BYTES, passes=SLICE_ITEMS
     )
