@@ -35,8 +35,9 @@ class MoverProcess:
         self._actions = actions
         self._address = address
         self._credentials = credentials
-        self._child: Any = None
+        self._child: Any = None  # the Popen object of the mover, or None if it is not running
         self._next_start_ms = 0  # no start before this, by the node's clock
+        # `follow` shows this last error in the node's status until the mover is no longer needed.
         self._error = ""
 
     def follow(self, state: NodeState) -> None:

@@ -123,14 +123,17 @@ class PageFiles:
     RECEIVED_SHARE_MIN = 0.5
 
     def __init__(self, disk: Disk, is_temporary: bool = False) -> None:
-        self.live_bytes = 0  # of the pages that are not known to be dead
-        self.failures: deque[tuple[Place, str]] = deque()  # failed reads, for the repair
+        self.live_bytes = 0  # the total size of the pages that are not known to be dead
+        # `read_place` and `report_damage` add (place, error text) for each unreadable page. The
+        # node's repair (node/repair/repair.py) removes the items, and replaces the damaged bodies.
+        self.failures: deque[tuple[Place, str]] = deque()
         self._disk = disk
         # The highest number of the old files that `skip_existing` leaves alone, or 0.
         self._highest_untouched_number = 0
         self._is_temporary = is_temporary
         self._uses_permanent_names = False  # whether new files get permanent names; see `keep`
-        self._is_forked = False  # this is a child process
+        # `forked` sets this in a child process, which has no background thread and frees no pages.
+        self._is_forked = False
         self._files: dict[int, _File] = {}  # by number
         self._append_file: _File | None = None  # the file that gets new pages
         self._naming_lock = threading.Lock()  # held while a file is renamed or deleted
@@ -140,7 +143,7 @@ class PageFiles:
         # entry stays until the background thread releases the pin.
         self._pins: dict[int, int] = {}
         self._pinned: list[_Life] = []  # dead pages that a pin keeps from being freed
-        self._thread: PageThread | None = None
+        self._thread: PageThread | None = None  # the background thread, which `run` starts
 
     # --- pages that are on the disk already
 

@@ -144,6 +144,10 @@ class PurgeRedrive:
         The messages that are behind in their groups go first, so that none of them becomes ready
         when another one leaves. Then follow the ready, the delayed and, if asked for, the leased
         messages.
+
+        In a transaction, every removal needs an undo entry in the journal. `remove_behind`,
+        `finish` and the other helpers write their own. `take_oldest` and `end_delay` only change
+        the queue, so their two loops write the entries here.
         """
         executor = self._executor
         journal = executor.journal
@@ -155,6 +159,7 @@ class PurgeRedrive:
             self._fail_job_and_leave_group(name, queue, message, holds_group_turn=False)
             removed += 1
         while removed < limit:
+            # This takes the ready message with the lowest place, whatever its priority.
             item = queue.take_oldest()
             if item is None:
                 break
@@ -175,7 +180,7 @@ class PurgeRedrive:
             removed += 1
         while removed < limit and includes_leased and queue.leased:
             lease = executor.leases.by_delivery[queue.leased.first()]
-            self._deliveries.finish(lease)
+            self._deliveries.finish(lease)  # ends the lease without making the message ready again
             count_events(executor, queue, PURGED_LEASED)
             if has_tags:
                 self._fail_job_and_leave_group(name, queue, lease.message)
@@ -339,6 +344,9 @@ class PurgeRedrive:
                 consumer=b"",
                 text=b"",
             )
+            # This adds the message to the destination, which it creates if necessary. In a
+            # transaction, it writes the undo entries for the added message. The message gets a new
+            # place, and loses its origin and its delivery count.
             self._deliveries.send_back(destination, message, event)
 
 

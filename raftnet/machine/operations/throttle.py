@@ -13,6 +13,9 @@ allowance with `few` 0 turns the throttle off.
 The executor has timers for the queues with expiring messages or waiting consumers, and drops the
 timer of a queue that the throttle has stopped. Loading a snapshot builds the timers again. So any
 code that lets a stopped queue continue must also set its timers again, with `note_first`.
+
+During a transaction, `executor.journal` collects the calls that undo each change; otherwise it is
+None.
 """
 
 from typing import TYPE_CHECKING

@@ -75,15 +75,19 @@ class Pager:
         if files is not None:
             self.store = PageStore(self._config, files)
         self.is_paging = False  # whether callers should pass new bodies to `page_out`
-        self.has_pages = False  # False: every body is bytes
+        # While this is False, every body is bytes. It becomes True for good when paging starts, or
+        # when a snapshot with page references is loaded.
+        self.has_pages = False
         # Set only while a damaged node is recovered: the object that supplies placeholders for the
         # bodies of unreadable pages (../losses.py).
         self.losses: Any = None
         # Callers subtract the size of their input, and call `check` when this falls below 0.
         self.unchecked_bytes_left = _NEVER_BYTES if files is None else self._config.check_bytes
         self._open: dict[Key, Page] = {}
-        self._open_bytes = 0  # added since all open pages were last closed
-        self._filled: set[Key] = set()  # the keys whose page became full since then
+        # These two record what happened since the last `_close_all`: the bytes that were added to
+        # open pages, and the keys whose page became full.
+        self._open_bytes = 0
+        self._filled: set[Key] = set()
         self._closed_bytes = 0  # the total size of all pages that were closed so far
         self._closed_bytes_at_last_idle = 0  # `_closed_bytes` at the last `write_idle`
         # The closed pages that the store does not have yet. Each item is (page, the value of
@@ -185,10 +189,11 @@ class Pager:
         return self.is_paging and size >= self._config.body_bytes_min
 
     def page_out_joined(self, name: Key, data: memoryview, sizes: Sequence[int]) -> list[Body]:
-        """Page the bodies that lie one after another in `data`, and return their PagedBodies.
+        """Page bodies that are *joined*, that is, concatenated in `data`. Return a PagedBody for
+        each of them.
 
-        `sizes` has their sizes, and each must be large enough for paging. `name` is the key of the
-        open page to append to.
+        `sizes` has the size of each body, not its end offset, and each must be large enough for
+        paging. `name` is the key of the open page to append to.
         """
         largest = max(sizes)
         paged: list[Body] = []
@@ -241,7 +246,10 @@ class Pager:
             body.page, body.number = copy.page, copy.number
 
     def replace(self, name: bytes, body: PagedBody, data: bytes) -> None:
-        """Put a good copy of a damaged body into a new page, and point the body there."""
+        """Append `data`, a good copy of a damaged body, to the open page of the queue `name`.
+        Update `body` in place, so that every message that shares it reads the copy."""
+        # `page_out_joined` takes bodies that are concatenated, and a list with the size of each.
+        # Unlike `page_out`, it never returns a body as bytes, so the copy is a PagedBody.
         (copy,) = self.page_out_joined(name, memoryview(data), [len(data)])
         assert isinstance(copy, PagedBody)
         body.page, body.number = copy.page, copy.number

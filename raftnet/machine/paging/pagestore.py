@@ -63,13 +63,17 @@ class PageStore:
         self.cache_bytes = config.share_bytes
         self._config = config
         self._files = files
-        self._unwritten: deque[tuple[ReferenceType[Page], int]] = deque()  # with their sizes
+        # These pages wait to be written, oldest first. Each item is (page, size), because the size
+        # is still needed if the page is freed meanwhile.
+        self._unwritten: deque[tuple[ReferenceType[Page], int]] = deque()
         self._added_bytes = 0  # the total size of all pages that were added
         # The value of `_added_bytes` when the background was last asked to write.
         self._submitted_bytes = 0
         self._written_bytes = 0  # the total size of the pages that have left `_unwritten`
-        self._cached: deque[tuple[ReferenceType[Page], int]] = deque()  # read back, in order
-        self._cached_bytes = 0  # their total size
+        # The read cache has (page, size) for the pages that were read back, oldest first. `load`
+        # drops the data of the oldest ones when the cache would exceed `cache_bytes`.
+        self._cached: deque[tuple[ReferenceType[Page], int]] = deque()
+        self._cached_bytes = 0  # the sum of the sizes in `_cached`
 
     def add(self, page: Page) -> None:
         """Add a finished page to those that wait to be written. Blocks if the disk is too far

@@ -3,7 +3,7 @@ that prepares a move (protocol.md, Shards).
 
 Each name belongs to a *slot*, and a set of slots is a bit mask. A command that changes the shard
 must be alone in its request. Its session must not belong to a slot, because the command could move
-that session away.
+that session away. A *parcel* is the snapshot in which the contents of slots move to another shard.
 
 A `_prepare` method decodes a command. It returns (OK, (function, a, b)), with which the executor
 then calls `function(a, b)`.
@@ -67,7 +67,9 @@ class ShardOperations:
         """
         machine = self._machine
         executor = machine.executor
-        # This counts as a listing, and `listings` is the number that the request may still make.
+        # A *listing* is a read that may be expensive, like this one, which scans all names. To
+        # bound the work of one request, it may contain only `listings_per_request_max` of them.
+        # `executor.listings` is the number that are left.
         if not executor.listings:
             return REPLY_FULL, b""
         executor.listings -= 1

@@ -28,7 +28,7 @@ from raftnet.wire.shards import set_of, slots_in
 from raftnet.wire.slots import COUNTER_MASK, SLOTS, slot_of, slot_of_session
 
 # The bytes in a parcel beside those of names and bodies, as state version 4 estimates them.
-_PLAIN_BYTES = 12  # of a plain message
+_PLAIN_BYTES = 12  # of a plain message, which has only an id and a body
 _OTHER_ITEM_BYTES = 100  # of any other message, a queue, a session or a schedule
 _KEY_BYTES = 40  # of a key or a deduplication id
 
@@ -51,21 +51,25 @@ class Survey:
     def __init__(self, machine: MachineState, slots: int) -> None:
         self._machine = machine
         self._slots = slots
+        # This has one byte for each slot, which is 1 if the slot is surveyed.
         self._wanted_by_slot = _flags(slots)
         # The new estimates came with the command SIZES. `row.since` is the state version that
         # introduced an operation.
         self._has_new_estimates = machine.state_version >= Operation.SIZES.row.since
-        # These are all by slot.
+        # The `_add` methods fill the remaining attributes. The next seven are indexed by slot.
         self._sizes = [0] * SLOTS  # the size from `_loads`, or 0 for a slot without a load
         self._loads: dict[int, Load] = {}
         self._largest = [(0, b"")] * SLOTS  # the size and name of the largest item
         self._old_leases: dict[int, Obstacle] = {}  # the first queue with an old lease
-        # (name in this slot, name in another slot) for each link
+        # Each link is (name in this slot, name in another slot), and is recorded under both slots,
+        # even if they are not surveyed.
         self._links: defaultdict[int, list[tuple[bytes, bytes]]] = defaultdict(list)
         # The key-value store keeps most keys one by one, but the results of jobs in compact Blocks.
+        # `_keys` has the keys of the first kind, and `_blocks` has the Blocks.
         self._keys: list[list[bytes]] = [[] for _ in range(SLOTS)]
         self._blocks: defaultdict[int, list[Block]] = defaultdict(list)
 
+        # These lists have the queues and sessions of all surveyed slots. `contents` filters them.
         self._queues: list[tuple[bytes, int]] = []  # (name, slot)
         self._sessions: list[tuple[bytes, int]] = []  # (id, slot)
         self._closed_sessions: list[tuple[bytes, int, int]] = []  # (id, last sequence, slot)

@@ -71,19 +71,21 @@ class Shards:
     def __init__(self) -> None:
         self.number = 0
         self.map = ShardMap()
-        self.since_ms = 0  # when it became a shard
+        self.since_ms = 0  # the replicated time at which the cluster became a shard
         self.is_restored = False  # it was restored from a backup, and has not been synced yet
         self.parcel: Parcel | None = None  # the outgoing parcel, until it is dropped
         self.incoming: dict[int, Parcel] = {}  # partly received parcels, by source shard
-        # These follow from the number and the map.
-        self.owned = ALL_SLOTS
+        # `set_map` computes the next three attributes from the number and the map.
+        self.owned = ALL_SLOTS  # a bit mask of the slots that this shard owns
         self.is_here = b"\1" * (NO_SHARD + 1)  # by slot: 1 if this shard serves it
         # An offset that is added to the log indexes in the results of reads and watches, so that
         # they differ between shards.
         self.first_index = 0
-        # For the node, and not replicated.
+        # The last two attributes are signals to the node, and are not replicated.
         self.has_changed = False  # there is a new map, and the watches have not followed it yet
-        self.received_index = 0  # of the last entry that added slots
+        # This is the log index of the last entry that added slots, or that made the cluster a shard
+        # other than shard 1. The node reads it to notice that data may have arrived.
+        self.received_index = 0
 
     def set_map(self, number: int, shard_map: ShardMap) -> None:
         """Set this shard's number and map, and update the fields that follow from them."""

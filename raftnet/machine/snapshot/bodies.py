@@ -49,13 +49,17 @@ class BodyWriter:
         self, state_version: int, reads_pages: bool = False, extents: list[Any] | None = None
     ) -> None:
         self.refers = extents is not None  # page references are allowed
-        self.weight = 0  # of the messages and pages encoded since the caller last reset this
+        # `encode_rows` adds the weight of its rows and pages here. pieces.py reads the sum and
+        # resets it to 0.
+        self.weight = 0
         self._extents = [] if extents is None else extents
-        self._first_reference_by_page: dict[Page, int] = {}  # 256 times its number
+        # For each page that the snapshot has referred to, this has the reference to its first body,
+        # which is 256 times the page's number.
+        self._first_reference_by_page: dict[Page, int] = {}
         self._compares_digests = reads_pages
         self._shares_equal_bodies = state_version >= SHARED_SINCE
         # A *repeat field* is the length field of a repeated body: REFERENCE plus its number.
-        self._next_repeat_field = REFERENCE
+        self._next_repeat_field = REFERENCE  # the field that the next new large body gets
         self._repeat_field_by_bytes: dict[bytes, int] = {}  # by the body or its digest
         # For paged bodies, by page and number in the page; 0 if the body is not written yet.
         self._repeat_fields_by_page: dict[Page, array[int]] = {}

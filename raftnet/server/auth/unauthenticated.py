@@ -85,14 +85,18 @@ class Stranger:
         self, sock: socket.socket, name: str, now_ms: int, read: Callable[["Stranger"], None]
     ) -> None:
         self.sock = sock
-        self.name = name  # its address
-        self.since_ms = now_ms  # when it was queued, or got its slot
+        self.name = name  # the remote address, for log messages
+        # The time limits count from this time. It is set again when the stranger gets a slot.
+        self.since_ms = now_ms
         self._read = read
-        self.uses_tls = False
+        self.uses_tls = False  # `Strangers` sets this from the first byte that arrives
         self.tls: Tls | None = None  # made once its first record is complete
-        self.received_bytes = 0
-        self.data = b""  # the start of its first record, and later of its first frame
-        self.is_refused = False  # its input is discarded, because closing could lose the ERROR
+        self.received_bytes = 0  # the connection is closed if this total exceeds a limit
+        # This buffer collects the first TLS record until it is complete, and then the first frame.
+        self.data = b""
+        # After a refusal, the socket stays open and its input is discarded, because closing it
+        # could lose the ERROR frame.
+        self.is_refused = False
 
     def hear(self, events: int, bytes_max: int = 0) -> None:
         """Read from the socket once. The event loop calls this; the arguments are not needed."""
@@ -122,6 +126,7 @@ class Strangers:
         self._loop = loop
         self._security = security
         self._config = host.config.net
+        # `sockets_max` is split into the maximum lengths of `waiting` (`_slots`) and of `queued`.
         self._slots = min(self._config.strangers_max, max(1, sockets_max // 2))
         self._queued_max = max(1, sockets_max - self._slots)
         self._admit = admit

@@ -50,8 +50,11 @@ class IdleCheck:
         # The Listener sets this. With a long timeout, a silent peer counts as vanished later.
         self.election_timeout_ms = 0
         self._scan_ms = 0  # when the next scan begins
-        self._unchecked: list[Connection] = []  # in the current scan
-        self._idle: list[Connection] = []  # idle when scanned, perhaps no longer
+        # The current scan has yet to check these connections. The list is empty between scans.
+        self._unchecked: list[Connection] = []
+        # The latest scan found these clients idle. They may have become active since, so `end_idle`
+        # checks each again before it closes one.
+        self._idle: list[Connection] = []
 
     @property
     def is_busy(self) -> bool:
