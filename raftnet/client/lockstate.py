@@ -54,10 +54,10 @@ class LockState:
         """Whether the lock is certainly still held. Check it before each action that two owners
         must not both perform. This sends no request."""
         return (
-            self._renewing is not None
+            self._renewing is not None  # the lock was acquired, and has not been released
             and not self.lost.is_set()
-            and self._claim.is_sure
-            and self._process == this_process()
+            and self._claim.is_sure  # its last renewal is so recent that it cannot have expired
+            and self._process == this_process()  # a forked child does not own its parent's lock
         )
 
     @property

@@ -316,11 +316,13 @@ class Runner(ClientBase):
         """Wait for this thread's earlier writes that are still in flight, so that they are executed
         before its next request. These are messages of `enqueue_stream`, and acknowledgements.
 
-        `data[start:]` is the next request's command. If it concerns only other shards than some
-        acknowledgements, it cannot see their effect, and does not wait for them. Without `data`,
-        this waits for everything.
+        `data[start:]` is the next request's command. It does not wait for acknowledgements that go
+        to a shard that it does not use, because it cannot see their effect. Without `data`, this
+        waits for everything.
         """
-        for wait_for_writes in list(self._caller.unsettled):  # a list of functions
+        # Each item is a function that waits. For acknowledgements it is a bound method of their
+        # pipeline, which `_is_apart` asks for their shard.
+        for wait_for_writes in list(self._caller.unsettled):
             is_sharded = self._routes.is_needed
             if is_sharded and self._is_apart(wait_for_writes, data[start:]):
                 continue  # these acknowledgements go to another shard than the command

@@ -126,7 +126,7 @@ class ConsumeLoop:
                 break
             messages = yield from self._lease(min(batch_size, room))
             if not messages and self._wait_s is not None:
-                return
+                return  # the lease request has already waited for this thread's acknowledgements
             for message in messages:
                 # Before the next job starts, earlier acknowledgements must at least be sent.
                 # `acks` is true while any of them is unconfirmed.

@@ -97,11 +97,13 @@ class ReplacingSession(ClientSession):
 
     def output(self, now: float) -> bytes:
         """Return the frames to send now. The CLOSE for `old` goes ahead of the first request. If
-        the connection is lost before that request is answered, both are sent again."""
+        the connection is lost before that request is answered, `connection_lost` has both sent
+        again."""
         if not self._is_close_due or self.acknowledged:
             return ClientSession.output(self, now)  # hot path: super() is slower
         # If this session may have expired, resending its request could execute it twice. So send
-        # only the CLOSE. If the cluster still knows the older session, it knows this one too.
+        # only the CLOSE, as a probe. `old` would expire before this session does. So if the reply
+        # shows that `old` still existed, this session has not expired either.
         if self._may_have_expired:
             if self._close_request_id is not None:  # it is in flight already
                 return b""

@@ -69,7 +69,7 @@ class ShardOperations:
         executor = machine.executor
         # A *listing* is a read that may be expensive, like this one, which scans all names. To
         # bound the work of one request, it may contain only `listings_per_request_max` of them.
-        # `executor.listings` is the number that are left.
+        # `executor.listings` says how many are left.
         if not executor.listings:
             return REPLY_FULL, b""
         executor.listings -= 1

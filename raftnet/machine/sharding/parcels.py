@@ -161,8 +161,8 @@ def install(machine: MachineState, parcel: Parcel, slots: int) -> None:
         for piece in _pieces(parcel.chunks):
             loader.feed(piece)
         loader.finish()
-        survey = Survey(scratch, label.slots)
-        # Check that a PACK could have made it.
+        survey = Survey(scratch, label.slots)  # lists the queues, keys and sessions of each slot
+        # Check that a PACK could have made it. An obstacle is a reason why slots cannot move.
         if (
             not _PARCELS_SINCE <= scratch.state_version <= machine.state_version
             or not _is_valid_parcel(scratch)
@@ -172,6 +172,8 @@ def install(machine: MachineState, parcel: Parcel, slots: int) -> None:
         other_slots = label.slots & ~slots
         if other_slots:
             # Those slots are left out, so detach their contents from the slots that are installed.
+            # `release` ends their waiting requests, and `cut_links` removes the subscriptions and
+            # settings that name them. Both change `scratch`, so it has to be surveyed again.
             transfer.release(scratch, survey.contents(other_slots))
             transfer.cut_links(scratch, other_slots)
             survey = Survey(scratch, slots)

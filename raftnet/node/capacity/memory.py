@@ -559,7 +559,8 @@ class Memory:
             )
 
     def _judge_disks(self) -> None:
-        """Set the disk level and its texts by the fullest disk, and log a change of level."""
+        """Set the disk level and its texts by the fullest disk, and log a change of level. Also set
+        the size of the largest parcel that a move may bring to this shard."""
         state = self._state
         gauge = self._disk_gauge
         known_disks = self._known_disks()

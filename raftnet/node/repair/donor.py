@@ -158,14 +158,14 @@ def _look_up(machine: Machine, wanted: list[Wanted], damaged: Container[Place]) 
 
 def read_intact(bodies: Iterable[Body], damaged: Container[Place]) -> list[bytes]:
     """Return the verified bytes of each body, or b"" if its page is `damaged` or unreadable."""
-    failed: set[Page] = set()
+    failed: set[Page] = set()  # the pages whose read has failed in this call; each is tried once
 
     def read(body: Body) -> bytes:
         """Return the bytes of one body, or b"" if its page is bad."""
         if not isinstance(body, PagedBody):  # it is in memory
             return body
         page = body.page
-        if page.is_lost or page in failed:
+        if page.is_lost or page in failed:  # a lost page has only placeholders for its bodies
             return b""
         # A page has an extent, its location on disk, once it has been written.
         if page.extent and page.extent.place in damaged:

@@ -191,7 +191,7 @@ class Ticker:
             next_s, _, _ = self._waiting[0]
             if next_s <= now_s:
                 return heapq.heappop(self._waiting)
-        if self._may_retry():
+        if self._may_retry():  # a retry is queued, and few enough requests are in flight
             retry_ms, plan = self._retries[0]
             if retry_ms <= self._state.now_ms:
                 self._retries.popleft()

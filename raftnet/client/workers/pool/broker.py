@@ -93,6 +93,7 @@ class Broker:
         """Lease messages, and pass them to the core. A burst is a pool with `--burst`."""
         is_burst = self._core.settings.burst
         if lease.partner is not None:
+            # An acknowledgement directly follows this lease, so send the two requests together.
             self._cluster.batch_writes(lease.queue)
         messages = await self._cluster.perform(partial(self._lease_call, lease))
         if messages or not is_burst:
@@ -101,8 +102,9 @@ class Broker:
 
         # A burst ends when its queues are empty, so it must know why it has got no message.
         description = await self._cluster.perform(self._describe_call(lease.queue))
-        is_limited = bool(description.bound)
+        is_limited = bool(description.bound)  # a limit or a pause holds the ready messages back
         has_more = description.ready > 0 and not is_limited
+        # A limit lets messages through later, so the burst waits. A pause may last indefinitely.
         is_held_back = is_limited and not description.settings.get("paused")
         self._core.leasing.leased(lease, [], has_more, is_held_back)
 

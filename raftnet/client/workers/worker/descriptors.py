@@ -1,5 +1,7 @@
 """Finds the connections and data files that the workers of a template would share.
 
+The *template* is the process of `--preload` that imports the user's code, and forks the workers.
+
 An open descriptor is harmless if a fork handler closes it, or drops the object that owns it. Only
 running the handlers shows that. So if the imports have left anything open, the template forks a
 *trial* process, which collects its garbage, reports which descriptors are still in use, and exits.
@@ -55,7 +57,7 @@ def describe_shared(inherited: dict[int, os.stat_result]) -> list[str]:
     suspects = _find_suspects(inherited)
     if not suspects:
         return []
-    with _marking_files(suspects):
+    with _marking_files(suspects):  # lets the trial notice a file that a fork handler has reopened
         shared = _run_trial(suspects)
     return list(dict.fromkeys(suspect.description for suspect in shared))
 
