@@ -1,4 +1,4 @@
-"""raftnet as Celery's broker and result backend. docs/celery.md is the manual.
+"""raftnet as Celery's broker and result backend. docs/switching/celery.md is the manual.
 
 If raftnet is installed, its entry points let Celery import this package for a `raftnet://` URL.
 Otherwise the program must import it. Nothing else in raftnet does.

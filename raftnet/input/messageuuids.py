@@ -1,4 +1,4 @@
-"""The UUID form of a message id, which SQS clients see as the MessageId (docs/sqs.md).
+"""The UUID form of a message id, which SQS clients see as the MessageId (docs/switching/sqs.md).
 
 The second and the last group of digits are the id. The others come from the name of the queue.
 """

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from raftnet.client.values.advice import AS_BEFORE
 from raftnet.report.clusterview import ClusterView, Finding
 
-_MANUAL = 'See "Disk failures" in raftnet/docs/operations.md'
+_MANUAL = 'See "Disk failures" in raftnet/docs/operating/install.md'
 
 
 def nodes_with(now: ClusterView, name: str) -> dict[str, int]:

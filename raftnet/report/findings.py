@@ -103,7 +103,7 @@ def unheard(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
                      "kill it and start it") if reason == NO_ANSWER else "Start the node"
             yield Finding("not_heard", f"{member.address} ({kind}) has not responded {outage} "
                           f"({reason}); {cost}", f'{start} {AS_BEFORE}. {IF_IT_EXITS}. To replace '
-                          'it, see "Add and remove nodes" in raftnet/docs/operations.md',
+                          'it, see "Add and remove nodes" in raftnet/docs/operating/install.md',
                           address=member.address)
 
 

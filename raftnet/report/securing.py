@@ -1,5 +1,5 @@
 """The findings of `why` about secrets: nodes that refuse this client, and what is left to do while
-security is turned on or the secret is changed (docs/security.md).
+security is turned on or the secret is changed (docs/operating/security.md).
 
 Both procedures take two *rounds* of restarts. After the first round, the nodes accept the old and
 the new way to connect. After the second, they accept only the new way. An *outdated caller* is a
@@ -20,7 +20,7 @@ from raftnet.wire.statistics import OUTDATED_CALLERS
 from raftnet.wire.text.describevalues import describe_name
 
 CALLERS_SHOWN_MAX = 10
-_MANUAL = "raftnet/docs/security.md"
+_MANUAL = "raftnet/docs/operating/security.md"
 
 
 class _Change(NamedTuple):

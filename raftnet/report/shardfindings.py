@@ -143,7 +143,7 @@ def of_shard(number: int, findings: list[Finding]) -> list[Finding]:
         return findings
     recovery = (
         f'. If shard {number} is lost for good, restore its backup (see "Backups" in '
-        "raftnet/docs/shards.md), or give up its data with `raftnet shards remove "
+        "raftnet/docs/operating/shards.md), or give up its data with `raftnet shards remove "
         f"{number} --accept-loss`"
     )
     labelled = []

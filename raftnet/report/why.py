@@ -46,7 +46,7 @@ from raftnet.wire.text.limits import MEMORY
 PAIRS_SHOWN_MAX = 6
 ANY_READ = requests.encode_read(False, commands.encode_size(b"default"))
 BEGINS_TO_SERVE = "the node has just become ready"      # where that is not refused
-_RESTORE = 'See "Recover from a lost quorum" (--restore) in raftnet/docs/operations.md'
+_RESTORE = 'See "Recover from a lost quorum" (--restore) in raftnet/docs/operating/install.md'
 
 
 # --- looking

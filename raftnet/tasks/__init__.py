@@ -1,4 +1,4 @@
-"""Tasks: typed functions that run in worker pools, with durable steps. See docs/tasks.md.
+"""Tasks: typed functions that run in worker pools, with durable steps. See docs/tasks/basics.md.
 
     app = App("shop")
 
@@ -9,7 +9,7 @@
 
 `raftnet work shop:app` runs the tasks, and `with app.testing() as cluster:` tests them without a
 cluster. A task can call step, sleep, receive, gather, then, report and current; an async task
-awaits astep, asleep, areceive and agather (docs/workflows.md). The modules of this package are
+awaits astep, asleep, areceive and agather (tasks/workflows.md). The modules of this package are
 internal, except `django`.
 """
 

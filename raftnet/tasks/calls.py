@@ -1,4 +1,4 @@
-"""Call: a task with arguments and options, and its message (docs/tasks.md, The message format)."""
+"""Call: a task with arguments and options, and its message (tasks/basics.md)."""
 
 import itertools
 import json

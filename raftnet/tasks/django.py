@@ -1,4 +1,4 @@
-"""A backend for django.tasks, and the `app` that runs its tasks in a worker pool (docs/django.md).
+"""A backend for django.tasks, and the `app` that runs its tasks in a worker pool (tasks/django.md).
 
 In this module, a task is an instance of Django's class Task. Its path is the dotted name of its
 function. An enqueued task is a job with a record, which integrations/records.py describes. The id
@@ -72,7 +72,7 @@ class _SettingError(ImproperlyConfigured, MalformedError):
 
 
 class Backend(BaseTaskBackend):
-    """The BACKEND of the setting TASKS. docs/django.md lists its OPTIONS."""
+    """The BACKEND of the setting TASKS. docs/tasks/django.md lists its OPTIONS."""
 
     supports_defer = True
     supports_async_task = True

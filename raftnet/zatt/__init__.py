@@ -1,5 +1,5 @@
 """zatt's interface on a raftnet cluster: a replicated dictionary, for programs written for zatt.
-docs/zatt.md says what to change.
+docs/switching/zatt.md says what to change.
 
     from raftnet.zatt import DistributedDict
 

@@ -11,16 +11,16 @@ MANUAL = "raftnet/docs"
 WALK = "raftnet/README.md"
 # Words that readers search for, and the page that has a section about each.
 TERMS = {
-    "retry": "queues",
-    "timeout": "python",
-    "in flight": "queues",
-    "at least once": "queues",
-    "idempotent": "queues",
-    "lock": "keys",
-    "transaction": "keys",
-    "quorum": "operations",
-    "tls": "security",
-    "backup": "operations",
+    "retry": "queues/basics",
+    "timeout": "reference/python",
+    "in flight": "queues/basics",
+    "at least once": "queues/basics",
+    "idempotent": "queues/basics",
+    "lock": "queues/keys",
+    "transaction": "queues/keys",
+    "quorum": "operating/install",
+    "tls": "operating/security",
+    "backup": "operating/install",
 }
 
 
@@ -115,7 +115,7 @@ class DocumentsTest(unittest.TestCase):
             for node in ast.walk(ast.parse(read(path)))
             if isinstance(node, ast.Constant) and isinstance(node.value, str)
         )
-        table = read(f"{MANUAL}/operations.md").partition("## Troubleshooting\n")[2]
+        table = read(f"{MANUAL}/operating/install.md").partition("## Troubleshooting\n")[2]
         quoted = {
             part.strip()
             for cell in re.findall(r"(?m)^\| (`[^|]+)\|", table)

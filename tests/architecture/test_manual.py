@@ -9,8 +9,9 @@ import unittest
 from tests.architecture.test_documents import MANUAL, ROOT, anchor, paths, read
 from tests.documents import blocks
 
-PAGES = sorted(glob.glob(f"{MANUAL}/*.md", root_dir=ROOT))
-DEMONSTRATION, SPEED = f"{MANUAL}/demonstration.md", f"{MANUAL}/speed.md"
+ALL_PAGES = sorted(glob.glob(f"{MANUAL}/**/*.md", root_dir=ROOT, recursive=True))
+PAGES = [page for page in ALL_PAGES if "/internals/" not in page]
+DEMONSTRATION, SPEED = f"{MANUAL}/exploring/demonstration.md", f"{MANUAL}/operating/speed.md"
 GUIDES = [page for page in PAGES if page not in (DEMONSTRATION, SPEED)]
 # The text of a link in README's table, and words of the answer in the section that it leads to.
 QUESTIONS = {
@@ -59,7 +60,7 @@ class ManualTest(unittest.TestCase):
         pages = [
             "README.md",
             "protocol.md",
-            *glob.glob(f"{MANUAL}/**/*.md", root_dir=ROOT, recursive=True),
+            *ALL_PAGES,
         ]
         pages.remove(DEMONSTRATION)
         self.assertEqual(
@@ -87,7 +88,7 @@ class ManualTest(unittest.TestCase):
     def test_state_versions_are_only_under_upgrade(self):
         self.assertEqual(
             places(r"(?i)state[\s_]version|of\sthe\sreplicated\sstate", ["README.md", *PAGES]),
-            {("upgrading.md", "state-versions"), ("upgrading.md", "older-releases")},
+            {("upgrade.md", "state-versions"), ("upgrade.md", "older-releases")},
         )
 
     def test_no_table_cell_holds_a_paragraph(self):

@@ -1,4 +1,4 @@
-"""Airflow with the settings of docs/airflow.md and its default timeouts, while nodes fail.
+"""Airflow with the settings of switching/airflow.md and its default timeouts, while nodes fail.
 
     python -m unittest tests.celery.long_airflow
 
@@ -15,7 +15,7 @@ from tests.documents import blocks
 from tests.support.secretfiles import secret_file
 from tools.processes import LocalCluster, wait_until
 
-PAGE = "raftnet/docs/airflow.md"
+PAGE = "raftnet/docs/switching/airflow.md"
 PAGE_NODES = "10.0.0.1:5001,10.0.0.2:5001,10.0.0.3:5001"
 TASKS = 6  # in airflowdag.py
 

@@ -1,4 +1,4 @@
-"""The examples of docs/celery.md and README.md, as they are printed.
+"""The examples of docs/switching/celery.md and README.md, as they are printed.
 
 python -m unittest tests.celery.long_manual
 """
@@ -17,7 +17,7 @@ from tests.celery.project import LIMIT_S, kill
 from tests.documents import blocks
 from tools.processes import ROOT, LocalCluster, die_with_parent, own_environment
 
-PAGE = "raftnet/docs/celery.md"
+PAGE = "raftnet/docs/switching/celery.md"
 PROGRAMS = {
     "python3": sys.executable,
     "raftnet": f"{sys.executable} -m raftnet",

@@ -28,7 +28,7 @@ NEED_REDIS = {
 # Why a test fails on raftnet. A name without [parameters] covers all cases of the test.
 EXPLAINED = {
     "test_inspect.py::test_Inspect::test_scheduled":
-        "A task waits for its ETA in the cluster, so no worker lists it (docs/celery.md).",
+        "A task waits for its ETA in the cluster, so no worker lists it (switching/celery.md).",
     "test_canvas.py::test_chain::test_chord_header_id_duplicated_on_rabbitmq_msg_duplication":
         "The test publishes its duplicate with a Signal object among the message's properties. "
         "JSON cannot encode that, so no duplicate is sent. The test xfails itself on Redis.",

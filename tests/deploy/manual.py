@@ -52,7 +52,9 @@ class Manual:
         """Follow a section. `program(*words)` stands for kubectl and docker: it returns their
         output, or raises."""
         found = [
-            block for block in blocks.read("raftnet/docs/containers.md") if block.heading == heading
+            block
+            for block in blocks.read("raftnet/docs/operating/containers.md")
+            if block.heading == heading
         ]
         assert found, heading
         for block in found:

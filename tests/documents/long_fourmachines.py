@@ -21,7 +21,7 @@ from tests.documents.blocks import Step
 from tools.network.emulatednetwork import Network, unavailable
 from tools.processes import ROOT, wait_until
 
-PAGE = "raftnet/docs/machines.md"
+PAGE = "raftnet/docs/exploring/vagrant.md"
 LIMIT_S = 60.0
 _SERVICE = re.compile(r"systemctl (enable --now|kill --signal KILL) (\S+)$")
 
@@ -136,7 +136,7 @@ class FourMachines(unittest.TestCase):
         (vagrantfile,) = [block.text for block in found if block.language == "ruby"]
         units = {
             system.unit_name(block.text): with_the_pages_addresses(block.text)
-            for block in blocks.read("raftnet/docs/operations.md")
+            for block in blocks.read("raftnet/docs/operating/install.md")
             if block.language == blocks.UNIT
         }
         folder = self.enterContext(tempfile.TemporaryDirectory())

@@ -1,7 +1,7 @@
 """Each page is typed in, from top to bottom, and gives what it shows."""
 
 import glob
-import os
+import re
 import shutil
 import unittest
 
@@ -48,7 +48,7 @@ class Pages(unittest.TestCase):
 
 
 for _page in PAGES:
-    _name = os.path.basename(_page).removesuffix(".md").lower()
+    _name = re.sub(r"\W", "_", _page.removeprefix(f"{MANUAL}/").removesuffix(".md").lower())
     setattr(Pages, f"test_{_name}", lambda self, page=_page: self.see(page))
 
 

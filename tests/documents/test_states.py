@@ -36,7 +36,9 @@ class Watched(Nodes):
 class States(ReplicaCase):
     def section(self) -> str:
         """Of the page."""
-        with open(os.path.join(ROOT, "raftnet/docs/demonstration.md"), encoding="utf-8") as file:
+        with open(
+            os.path.join(ROOT, "raftnet/docs/exploring/demonstration.md"), encoding="utf-8"
+        ) as file:
             return file.read().split("## Node states\n")[1].split("\n## ")[0]
 
     def lived(self) -> Watched:

@@ -23,7 +23,7 @@ from tools.processes import (
 MANUAL = Path(ROOT, "raftnet", "docs")
 UNITS = {
     f"{page.name}: {unit_name(block.text)}": dict(re.findall(r"(?m)^(\w+)=(.*)", block.text))
-    for page in MANUAL.glob("*.md")
+    for page in MANUAL.rglob("*.md")
     for block in blocks.read(str(page))
     if block.language == blocks.UNIT and "[Service]" in block.text
 }
@@ -51,7 +51,9 @@ class Units(unittest.TestCase):
 
 class HealthChecks(unittest.TestCase):
     def test_they_need_only_the_programs_of_the_image(self):
-        checks = re.findall(r"`HEALTHCHECK .*?CMD (.*?)`", (MANUAL / "monitoring.md").read_text())
+        checks = re.findall(
+            r"`HEALTHCHECK .*?CMD (.*?)`", (MANUAL / "operating/monitoring.md").read_text()
+        )
         self.assertGreaterEqual(len(checks), 2)
         secret = secretfiles.secret_file()
         folder = self.enterContext(tempfile.TemporaryDirectory())

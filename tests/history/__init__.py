@@ -1,4 +1,4 @@
-"""The history of finished jobs (docs/oncall.md, Finished jobs)."""
+"""The history of finished jobs (docs/troubleshooting/activity.md, Finished jobs)."""
 
 from tests import folder_loader
 

@@ -1,4 +1,4 @@
-"""The views of tasks, workflows and groups (docs/oncall.md)."""
+"""The views of tasks, workflows and groups (docs/troubleshooting/activity.md)."""
 
 from tests import folder_loader
 

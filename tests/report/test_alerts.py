@@ -19,7 +19,7 @@ from raftnet.wire.text.limits import DISK, NEAR_PERCENT
 from tests.report.test_why import Play
 from tools.processes import ROOT
 
-MANUAL = Path(ROOT, "raftnet/docs/monitoring.md").read_text("utf-8")
+MANUAL = Path(ROOT, "raftnet/docs/operating/monitoring.md").read_text("utf-8")
 RULES = dict(re.findall(r"(?m)^ +- alert: Raftnet(\w+)\n((?: {8}.*\n)+)", MANUAL))
 
 # The findings that are always `wrong`, by alert.

@@ -482,7 +482,7 @@ class WhyTest(unittest.TestCase):
         self.assert_found(self.find(play), "quorum_lost")
         self.assert_first(self.findings, "quorum_lost", "the quorum is lost permanently",
                           "(h:2, h:3), which leaves 1 with data, and the quorum is 2", "backup",
-                          "stop h:1 and restore", "--restore", "operations.md")
+                          "stop h:1 and restore", "--restore", "install.md")
         self.assertNotIn("may have newer data", self.findings[0].line)
         play = Play(5)
         self.heal(play, 2, 3, 4)
@@ -498,7 +498,7 @@ class WhyTest(unittest.TestCase):
         self.assert_found(self.find(play), "quorum_lost")
         self.assert_first(self.findings, "quorum_lost", "h:1, h:2, h:3 moved damaged files aside",
                           "from a backup, or from a stopped node",
-                          "(--restore) in raftnet/docs/operations.md")
+                          "(--restore) in raftnet/docs/operating/install.md")
         play.kill(2)
         self.assert_found(self.find(play), "quorum_lost")
         self.assert_first(self.findings, "quorum_lost", "no response from h:2 (connection refused)",

@@ -21,8 +21,8 @@ TOKENS = {
     "shop-writer": (Role.WRITE, b"shop."),
     "admin": (Role.ADMIN, b""),
 }
-# The table of docs/security.md, written out again so that the product's tables are not their own
-# test.
+# The table of operating/security.md, written out again so that the product's tables are not their
+# own test.
 _FOR_ALL = {Kind.HELLO, Kind.STATUS, Kind.READ, Kind.WATCH, Kind.UNWATCH, Kind.SURVEY}
 _UNPREFIXED = _FOR_ALL | {Kind.LOG, Kind.STATISTICS, Kind.MEMORY}
 ALLOWED_KINDS = {

@@ -42,7 +42,7 @@ def example(path):
     (text,) = (
         block.text
         for page in ("workers", "django")
-        for block in blocks.read(f"raftnet/docs/{page}.md")
+        for block in blocks.read(f"raftnet/docs/tasks/{page}.md")
         if re.match(rf"# {re.escape(path)}[:\n]", block.text)
     )
     return text

@@ -1,4 +1,4 @@
-"""Wagtail on PostgreSQL, with only the settings of docs/django.md: `.ci/measure apps`."""
+"""Wagtail on PostgreSQL, with only the settings of docs/tasks/django.md: `.ci/measure apps`."""
 
 import subprocess
 import sys
@@ -18,7 +18,7 @@ class WagtailTest(ProjectCase):
         self.python("-m", "wagtail.bin.wagtail", "start", "project", ".")
         (manual,) = (
             block.text
-            for block in blocks.read("raftnet/docs/django.md")
+            for block in blocks.read("raftnet/docs/tasks/django.md")
             if block.text.startswith("# project/settings.py")
         )
         database = {

@@ -387,7 +387,7 @@ class PreloadedTest(OnNodeTest):
 
 
 class ManualTest(long_frameworks.ProjectCase):
-    """The two projects of docs/django.md, whose app needs no option MODULES."""
+    """The two projects of docs/tasks/django.md, whose app needs no option MODULES."""
 
     def check(self, heading, queue):
         self.variables.pop("DJANGO_SETTINGS_MODULE", None)
@@ -396,7 +396,9 @@ class ManualTest(long_frameworks.ProjectCase):
         self.python("-m", "django", "startproject", "project", ".")
         with open(self.folder / "project/settings.py", "a", encoding="utf-8") as file:
             file.write('INSTALLED_APPS += ["shop"]\n')
-        page = [each for each in blocks.read("raftnet/docs/django.md") if each.heading == heading]
+        page = [
+            each for each in blocks.read("raftnet/docs/tasks/django.md") if each.heading == heading
+        ]
         for block in page:
             if block.language == blocks.PYTHON:
                 with open(self.folder / block.text.split()[1], "a", encoding="utf-8") as file:

@@ -94,7 +94,7 @@ class FlaskTest(ProjectCase):
     def setUp(self):
         (recipe,) = (
             block.text
-            for block in blocks.read("raftnet/docs/migrating.md")
+            for block in blocks.read("raftnet/docs/switching/porting.md")
             if block.text.startswith("# signups.py")
         )
         self.write("signups.py", recipe)

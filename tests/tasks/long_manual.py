@@ -19,7 +19,13 @@ from tools.processes import HOST, free_ports, port_is_taken, wait_until
 
 BLOCKS = [
     block
-    for name in ("tasks", "workflows", "stopping", "hooks", "migrating")
+    for name in (
+        "tasks/basics",
+        "tasks/workflows",
+        "tasks/cancelling",
+        "tasks/hooks",
+        "switching/porting",
+    )
     for block in blocks.read(f"raftnet/docs/{name}.md")
 ]
 FILES = {name[1]: block.text for block in BLOCKS if (name := re.match(r"# (\w+\.py)", block.text))}

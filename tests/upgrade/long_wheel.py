@@ -64,7 +64,7 @@ class WheelTest(unittest.TestCase):
     def test_the_links_of_the_installed_manual_resolve(self):
         root = str(self.folder / "unpacked")
         pages = glob.glob("raftnet/**/*.md", root_dir=root, recursive=True)
-        self.assertIn("[frame](protocol.md)", read("raftnet/docs/debugging.md", root))
+        self.assertIn("[frame](protocol.md)", read("raftnet/docs/exploring/netcat.md", root))
         self.assertEqual(
             [each for page in pages for each in faults(page, read(page, root), root)], []
         )
@@ -99,7 +99,7 @@ class WheelTest(unittest.TestCase):
 
         command = next(
             block.text
-            for block in blocks.read("raftnet/docs/operations.md")
+            for block in blocks.read("raftnet/docs/operating/install.md")
             if block.heading == "Upgrade"
         )
         self.call("sh", "-c", command.replace("/opt/raftnet", prefix))

@@ -14,7 +14,8 @@ from tests.web.page.whole import Whole
 from tools.processes import ROOT, wait_until
 
 CONFIG, RULES = re.findall(
-    r"(?ms)^```yaml\n(.*?)^```$", Path(ROOT, "raftnet/docs/monitoring.md").read_text("utf-8")
+    r"(?ms)^```yaml\n(.*?)^```$",
+    Path(ROOT, "raftnet/docs/operating/monitoring.md").read_text("utf-8"),
 )
 DEAD = 'raftnet_queue_dead_lettered_total{queue="q",reason="ttl"}'
 SYNCS = 'raftnet_disk_sync_duration_seconds_bucket{node="a",le="%s"}'

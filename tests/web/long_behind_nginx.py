@@ -30,7 +30,8 @@ NAME = "queue.example.com"  # only sent as a header
 BLOCKS = [
     block
     for block in re.findall(
-        r"(?ms)^```text\n(.*?)^```$", Path(ROOT, "raftnet/docs/operations.md").read_text("utf-8")
+        r"(?ms)^```text\n(.*?)^```$",
+        Path(ROOT, "raftnet/docs/operating/install.md").read_text("utf-8"),
     )
     if "proxy_pass" in block
 ]

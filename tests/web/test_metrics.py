@@ -19,7 +19,7 @@ from tests.thorough import runs
 from tests.web import exposition
 from tools.processes import ROOT
 
-MANUAL = Path(ROOT, "raftnet/docs/monitoring.md")
+MANUAL = Path(ROOT, "raftnet/docs/operating/monitoring.md")
 
 
 def told_by(address: str, leader_changes: int = 1, counted_after: int = 0) -> Statistics:

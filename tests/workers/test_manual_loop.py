@@ -19,7 +19,7 @@ class ConsumerLoopTest(unittest.TestCase):
         address = cluster.node().address
         program = next(
             block.text
-            for block in blocks.read("raftnet/docs/python.md")
+            for block in blocks.read("raftnet/docs/reference/python.md")
             if block.heading == "Consumer loops"
         )
         with Client(address) as client:

@@ -18,7 +18,7 @@ from tests.documents import blocks
 from tests.thorough import only_thorough
 from tools.processes import ROOT, LocalCluster, wait_until
 
-_PAGES = ("raftnet/docs/python.md", "raftnet/docs/workers.md")
+_PAGES = ("raftnet/docs/reference/python.md", "raftnet/docs/tasks/workers.md")
 _LIMIT_S = 60.0
 _LINES_MAX = 20
 _COPYING = """

@@ -1,5 +1,5 @@
 # Three secured nodes, the web process and a worker pool on one machine.
-# raftnet/docs/containers.md has the steps: the secret file and the tokens come first.
+# raftnet/docs/operating/containers.md has the steps: the secret file and the tokens come first.
 name: raftnet
 
 x-common: &common

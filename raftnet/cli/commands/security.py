@@ -1,4 +1,4 @@
-"""The commands for a secured cluster (docs/security.md): secret, token and pipe.
+"""The commands for a secured cluster (docs/operating/security.md): secret, token and pipe.
 
 The *secret file* gives full access to a cluster. A *token* is a named credential with limited
 rights, which is derived from the secret. A client gets its token as part of a raftnet:// URL.

@@ -1,5 +1,5 @@
 """Requests about a workflow from outside its run: sending it an event, removing the keys that it
-has left, and moving it to another queue (docs/internals/workflows.md).
+has left, and moving it to another queue (docs/internals/stored-formats.md).
 
 A *workflow* is a job that stores the results of its *steps* in keys, and may wait for *events* or
 for child jobs. A JobKeys object is a job's queue and id, and its attributes are the names of the

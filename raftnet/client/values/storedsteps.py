@@ -1,4 +1,4 @@
-"""The format of a workflow's stored steps (docs/internals/workflows.md).
+"""The format of a workflow's stored steps (docs/internals/stored-formats.md).
 
 A workflow's state is a dict of *entries*, such as "step NAME" with that step's result. A small
 state is one JSON object in the job's `steps` key, the *head*. A large state is a log: each line is

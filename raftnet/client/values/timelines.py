@@ -1,4 +1,4 @@
-"""A workflow's stored steps as a timeline (docs/internals/workflows.md, Entries).
+"""A workflow's stored steps as a timeline (docs/internals/stored-formats.md, Entries).
 
 The *entries* are the workflow's stored state. A *step* runs a function, a *sleep* waits for a time,
 a *receive* waits for an event, and a *gather* waits for child jobs. Each has an entry with the key

@@ -1,4 +1,4 @@
-"""The keys and values in which worker pools store tracebacks (docs/failures.md).
+"""The keys and values in which worker pools store tracebacks (docs/troubleshooting/jobs.md).
 
 A *failure* is an exception's type and place, such as `KeyError (jobs.py:5)`. It is a part of the
 reason that endings.py writes into a message's history, so a reader finds the key from that text.

@@ -1,4 +1,4 @@
-"""Keeps commands inside a token's prefix (docs/security.md).
+"""Keeps commands inside a token's prefix (docs/operating/security.md).
 
 A token with a prefix may use only the queues and keys whose names start with it. A *receipt* names
 a lease by its message id and delivery number, and is inside the prefix if the lease's queue is. In

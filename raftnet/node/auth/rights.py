@@ -1,4 +1,4 @@
-"""Rights: which frames and commands a token may send (docs/security.md).
+"""Rights: which frames and commands a token may send (docs/operating/security.md).
 
 KINDS has the rule for each kind of frame, and wire/operations.py the rule for each operation.
 Anything without a rule is forbidden. *Root*, the holder of the cluster's secret, is never checked.

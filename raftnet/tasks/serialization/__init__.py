@@ -1,6 +1,6 @@
 """Converts arguments, results and events to JSON and back, as their annotations say.
 
-docs/values.md has the rules. From the top down, the modules are:
+docs/tasks/values.md has the rules. From the top down, the modules are:
 
 - `signatures` converts the arguments and the result of a function, and `wrappers` helps it with
   decorated functions.

@@ -1,4 +1,4 @@
-"""The JSON forms of single values: numbers, times, paths and bytes (docs/values.md).
+"""The JSON forms of single values: numbers, times, paths and bytes (docs/tasks/values.md).
 
 raftnet writes one form for each class. A *foreign* form is one that programs in other languages
 write, and that raftnet only reads.

@@ -1,4 +1,4 @@
-"""Converts between Python values and plain JSON values, as their annotations say (docs/values.md).
+"""Converts between Python values and plain JSON values, as their annotations say (tasks/values.md).
 
 `encode` also reads what it wrote and compares the result, so no writer needs to know all the ways
 in which a value could change.

@@ -1,7 +1,7 @@
 """Checkpoints: the stored steps of one job, and the transactions that need its lease.
 
 A job's stored state is a dict of *entries*: the result of each step, the deadline of each wait, and
-so on. docs/internals/workflows.md lists them. A *note* is a change to the entries that is not yet
+so on. internals/stored-formats.md lists them. A *note* is a change to the entries that is not yet
 stored; the next write includes it. The entries are stored in one key, the *head*. Large ones spill
 into further keys, the *parts* (parts.py).
 

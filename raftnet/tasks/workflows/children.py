@@ -12,7 +12,7 @@ wakes up periodically.
 
 A parameter `key` is the name of a gather's entry, such as "gather pages". The entry's fields show
 how far the gather is: it has `marker` until the children are started, and in the end `results`, or
-`late` after a timeout. docs/internals/workflows.md lists all fields.
+`late` after a timeout. docs/internals/stored-formats.md lists all fields.
 """
 
 import contextlib

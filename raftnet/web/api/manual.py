@@ -1,4 +1,4 @@
-"""Generates the table of routes in raftnet/docs/http.md.
+"""Generates the table of routes in raftnet/docs/queues/http.md.
 
 `python3 -m raftnet.web.api.manual` prints the table, and a test compares it with the manual.
 """

@@ -1,4 +1,4 @@
-"""The JSON protocol of Amazon SQS, on top of queues, groups and keys (docs/sqs.md).
+"""The JSON protocol of Amazon SQS, on top of queues, groups and keys (docs/switching/sqs.md).
 
 dispatcher.py   recognises a request, authenticates it, and has the table of operations
 signature.py    Signature Version 4

@@ -56,7 +56,7 @@ class DocumentTest(unittest.TestCase):
         self.assertEqual(marked, {"lines", "peek", "raw", "running"})
 
     def test_the_manual_has_the_same_table(self) -> None:
-        with open(os.path.join(ROOT, "raftnet/docs/http.md"), encoding="utf-8") as file:
+        with open(os.path.join(ROOT, "raftnet/docs/queues/http.md"), encoding="utf-8") as file:
             page = file.read()
         self.assertTrue(
             page.endswith("\n\n" + manual.table(ROUTES)),

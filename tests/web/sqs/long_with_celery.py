@@ -1,4 +1,4 @@
-"""Unmodified Celery workers with the app of docs/sqs.md, on real nodes. .ci/run installs Celery.
+"""Unmodified Celery workers with the app of switching/sqs.md, on real nodes.
 
 python -m unittest tests.web.sqs.long_with_celery
 """
@@ -64,7 +64,7 @@ class ProjectCase(unittest.TestCase):
         cls.folder = Path(cls.enterClassContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
         (text,) = (
             block.text
-            for block in blocks.read("raftnet/docs/sqs.md")
+            for block in blocks.read("raftnet/docs/switching/sqs.md")
             if block.text.startswith("# tasks.py")
         )
         (cls.folder / "tasks.py").write_text(text, "utf-8")
@@ -152,7 +152,9 @@ class AsPrinted(ProjectCase):
 
     def test_a_worker_survives_a_restart_of_the_web_process(self):
         if importlib.import_module("kombu").__version__ == "5.7.0":
-            self.skipTest("kombu 5.7.0 stops polling after a failed request (docs/sqs.md, Celery)")
+            self.skipTest(
+                "kombu 5.7.0 stops polling after a failed request (docs/switching/sqs.md, Celery)"
+            )
         with self.worker("tasks"):
             self.wait_for_poll()
             self.served.web.kill()

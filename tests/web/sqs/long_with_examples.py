@@ -1,4 +1,4 @@
-"""The boto3 and JavaScript examples of docs/sqs.md, as printed, on the quick start's cluster.
+"""The boto3 and JavaScript examples of switching/sqs.md, as printed, on the quick start's cluster.
 
     NPM_PREFIX=FOLDER python -m unittest tests.web.sqs.long_with_examples
 
@@ -16,7 +16,7 @@ from tests.documents.blocks import Step
 from tests.documents.terminal import Terminal
 from tests.web.sqs.serving import SDK_ENVIRONMENT
 
-PAGE = "raftnet/docs/sqs.md"
+PAGE = "raftnet/docs/switching/sqs.md"
 # The page itself must set the credentials, the region and the endpoint.
 ISOLATION = {
     name: value

@@ -1,4 +1,4 @@
-# `kubectl apply -k` applies these files. raftnet/docs/containers.md has the steps.
+# `kubectl apply -k` applies these files. raftnet/docs/operating/containers.md has the steps.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [nodes.yaml, web.yaml, worker.yaml, backup.yaml]

@@ -1,5 +1,5 @@
 # Restores a backup into a new volume for raftnet-0. Apply this file only by the steps in
-# raftnet/docs/containers.md, and set the image and the backup's name first.
+# raftnet/docs/operating/containers.md, and set the image and the backup's name first.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -10,7 +10,7 @@ later run take the same paths as the earlier runs:
 Otherwise a branch could overtake the failure that once cancelled it, or be cancelled before it has
 entered its `try` block.
 
-The order comes from the stored `time` entries, which docs/internals/workflows.md describes. This
+The order comes from the stored `time` entries, which internals/stored-formats.md describes. This
 module uses these terms:
 
 rank
