@@ -7,7 +7,7 @@
 | `python` | runs it; `print(...)  # TEXT` prints TEXT; or saves it, if it begins `# NAME.py` |
 | `javascript` | runs it in node; `console.log(...)  // TEXT` prints TEXT |
 | `ini` | makes a unit of systemd of it, which `systemctl` starts then |
-| `text`, `yaml`, or none | reads it: a picture, or a file for another program |
+| `text`, `yaml`, `mermaid`, or none | reads it: a picture, or a file for another program |
 
 In what is shown, `...` stands for anything, and the width of gaps does not count. A command ends
 with status 0, or with the one that a following `echo $?` shows. The output of a command that ends
@@ -22,7 +22,7 @@ from typing import NamedTuple
 from tools.processes import ROOT
 
 SHELL, CONSOLE, PYTHON, UNIT, SCRIPT = "sh", "console", "python", "ini", "javascript"
-PICTURES = ("", "text", "yaml")
+PICTURES = ("", "text", "yaml", "mermaid")
 END = "END"  # of every here-document
 
 

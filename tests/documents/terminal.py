@@ -20,6 +20,7 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from unittest import mock
 
 import raftnet.cli.commandline
 import raftnet.server.command  # noqa: F401  # so that forks have them (tests/support/forks.py)
@@ -39,8 +40,9 @@ _FIRST_TERM = 2
 _CLUSTER = re.compile(r"(python3 tools/localcluster\.py|raftnet cluster)(?: (restart))?")
 _NODE = re.compile(r"(python3 node\.py|raftnet node) ")
 _WEB = re.compile(r"(python3 tools/dashboard\.py|raftnet web) ")
-_POOL = re.compile(r"raftnet work .* &")
+_BACKGROUND = re.compile(r"(raftnet|python3) .* &$")
 _FILE = re.compile(r"# (\w+\.py)\n")
+_IMPORT = re.compile(r"^(?:from|import) (\w+)", re.MULTILINE)
 _WEB_PLACE = f"{HOST}:8080"  # of a local cluster
 _SERVICE = re.compile(r"systemctl (enable --now|stop|restart) (raftnet\S+)")
 # A node runs in the background anyway, and the READMEs of releases have comments.
@@ -105,6 +107,7 @@ class Terminal(contextlib.ExitStack):
         self._unready: list[tuple[str, list[str]]] = []  # new nodes, and their secret files
         self._client: Client | None = None
         self._names: dict[str, object] = {}  # of the page's Python
+        self._modules: set[str] = set()  # the Python files that the page has saved
         self._units: dict[str, str] = {}  # by name
         self._services: dict[str, Running] = {}  # by name
         self._machine = HOST
@@ -138,9 +141,10 @@ class Terminal(contextlib.ExitStack):
         """Do what it says; raises DocumentError where something else comes."""
         if block.language == blocks.PYTHON and (name := _FILE.match(block.text)):
             Path(self.folder, name[1]).write_text(self._addresses.ours(block.text), "utf-8")
+            self._modules.add(name[1].removesuffix(".py"))
         elif block.language in (blocks.PYTHON, blocks.SCRIPT):
-            run = self.run_python if block.language == blocks.PYTHON else self._run_script
-            came, shown = run(block.text), blocks.printed(block)
+            came = self._run_code(block)
+            shown = blocks.printed(block)
             if shown is not None and not blocks.comes(came, shown):
                 raise DocumentError(f"{block}\nprints:\n{came}\nthe page shows:\n{shown}")
         elif block.language == blocks.UNIT:
@@ -159,7 +163,7 @@ class Terminal(contextlib.ExitStack):
         elif _NODE.match(step.command) or _WEB.match(step.command) or cluster and not cluster[2]:
             running = self._run_on(step.command, step.shown, self._environment)
             status, came = running.process.poll() or 0, running.text
-        elif _POOL.match(step.command):
+        elif _BACKGROUND.match(step.command):
             self._begin()
             self._start(self._words(step.command), self._environment)
             status, came = 0, ""
@@ -181,26 +185,42 @@ class Terminal(contextlib.ExitStack):
             self._client = self.enter_context(Client(self._environment["RAFTNET_SERVERS"]))
         self._names["client"] = self._client
         out = io.StringIO()
-        with contextlib.redirect_stdout(out), contextlib.chdir(self.folder):
+        with (
+            contextlib.redirect_stdout(out),
+            contextlib.chdir(self.folder),
+            mock.patch.dict(os.environ, self._environment),
+        ):
             exec(  # noqa: S102  # as shown
                 compile(self._addresses.ours(text), "<page>", "exec"),
                 self._names,
             )
         return out.getvalue()
 
-    def _run_script(self, text: str) -> str:
-        """What it prints in node."""
+    def _run_code(self, block: Block) -> str:
+        """Run Python or JavaScript, and return what it prints. Python that imports one of the
+        page's files is a program of its own. Other Python shares its names with earlier blocks."""
+        if block.language == blocks.SCRIPT:
+            return self._run_program(["node", "--input-type=module"], block)
+        if self._modules.intersection(_IMPORT.findall(block.text)):
+            return self._run_program([sys.executable, "-"], block)
+        return self.run_python(block.text)
+
+    def _run_program(self, interpreter: list[str], block: Block) -> str:
+        """Give the block to an interpreter, and return what it prints."""
         self._begin()
-        return subprocess.run(
-            ["node", "--input-type=module"],
-            input=self._addresses.ours(text),
+        done = subprocess.run(
+            interpreter,
+            input=self._addresses.ours(block.text),
             cwd=self.folder,
             env=self._environment,
             timeout=LIMIT_S,
-            check=True,
+            check=False,
             capture_output=True,
             text=True,
-        ).stdout
+        )
+        if done.returncode:
+            raise DocumentError(f"{block}\nexit status {done.returncode}:\n{done.stderr}")
+        return done.stdout
 
     def _run(self, command: str) -> tuple[int, str]:
         """Its exit status, and what came."""
