@@ -2,6 +2,18 @@
 
 If raftnet is installed, its entry points let Celery import this package for a `raftnet://` URL.
 Otherwise the program must import it. Nothing else in raftnet does.
+
+- transport.py, channel.py: the classes that kombu calls.
+- routing.py, publishing.py: enqueue messages.
+- fetcher.py: leases messages; consumer.py passes them through inbox.py to Celery, and keeper.py
+  renews and settles them.
+- failures.py: retries requests in an outage; softlimit.py postpones the waiting task's soft time
+  limit.
+- figures.py: publishes a worker's figures; attempts.py observes its pool, and outcomes.py decides
+  how an attempt counts.
+- backend.py: the result backend; taskstates.py stores states, results.py waits for keys with
+  client/pooledwatch.py, and patience.py knows the timeout of `get()`.
+- chords.py: counts a chord's members; chordbody.py starts its body.
 """
 
 import importlib.util

@@ -1,4 +1,4 @@
-"""Publishes a Celery worker's figures, as a pool does (docs/internals/details.md, Figures).
+"""Publishes a Celery worker's figures, as a pool does (stored-formats.md, Figures).
 
 A thread of the worker's main process counts the attempts. Each shard's write has a thread of its
 own, so that neither a task nor another shard waits for it.

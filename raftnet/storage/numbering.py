@@ -1,4 +1,4 @@
-"""Chooses the number from which a restored cluster counts (design.md, Counters after a restore).
+"""Chooses the number from which a restored cluster counts (storage.md, Counters after a restore).
 
 Message ids, delivery numbers and key versions must not repeat after a restore. A backup does not
 show how far the old cluster counted afterwards, or whether the backup was restored before. So the

@@ -11,6 +11,12 @@
 cluster. A task can call step, sleep, receive, gather, then, report and current; an async task
 awaits astep, asleep, areceive and agather (tasks/workflows.md). The modules of this package are
 internal, except `django`.
+
+- steps.py, waits.py: the functions of workflows.
+- sending.py: enqueues calls.
+- django.py: Django's backend.
+- origins.py: recognizes a task that is defined again.
+- variables.py: names a task in a pickle.
 """
 
 from raftnet.client import Cancelled, JobError, Reject, Retry, SoftTimeLimit

@@ -13,7 +13,7 @@ from raftnet.web.http.limits import Limits
 from raftnet.web.http.messages import Problem
 from raftnet.web.http.room import RETRY
 
-_TIMES_FREE = 3
+_TIMES_FREE = 3  # a shard's requests may hold this many times as much as is still free
 
 
 class Shares:

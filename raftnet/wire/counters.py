@@ -1,6 +1,6 @@
 """The number from which ids, deliveries and versions continue if their last values are unknown.
 
-The counters jump to this number after a restore, or after the loss of a shard (design.md, Counters
+The counters jump to this number after a restore, or after the loss of a shard (storage.md, Counters
 after a restore). The number grows with the wall clock, at a rate that clusters are assumed to stay
 below on average. Changing the rate or the epoch could put a later jump below an earlier one.
 """

@@ -1,4 +1,4 @@
-"""The envelope in which a message from SQS keeps its attributes (web.md, The envelope).
+"""The envelope in which a message from SQS keeps its attributes (stored-formats.md, The envelope).
 
 An envelope is MARK, the deduplication id, the trace header, the attributes, and then the body. The
 three fields in the middle are *counted*: each follows its length. The attributes are stored in the

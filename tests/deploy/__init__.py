@@ -1,4 +1,8 @@
-"""The files in tools/deploy."""
+"""The files in tools/deploy.
+
+The manual's steps for containers run in Linux namespaces, and the real tools validate the files.
+Long test: `python3 -m unittest tests.deploy.long_pods` (needs root).
+"""
 
 from tests import folder_loader
 

@@ -1,4 +1,7 @@
-"""Groups, limits, results, topics and schedules on real nodes, under crashes and under load."""
+"""Groups, limits, results, topics and schedules on real nodes, under crashes and under load.
+
+Long test: `python3 -m tests.jobs.long_crash`.
+"""
 
 from tests import folder_loader
 

@@ -1,4 +1,7 @@
-"""One node without sockets: Replicas in one process, and their parts."""
+"""One node without sockets: Replicas in one process, and their parts.
+
+support/replicas.py runs them.
+"""
 
 from tests import folder_loader
 

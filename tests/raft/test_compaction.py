@@ -1,4 +1,4 @@
-"""The log that begins above 1, its older part in the file only (Raft 7; design.md, Snapshots)."""
+"""The log that begins above 1, its older part in the file only (Raft 7; storage.md, Snapshots)."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""What waits for the disk, and what a late or lost job may still say (design.md, Disk)."""
+"""What waits for the disk, and what a late or lost job may still say (storage.md, Disk)."""
 
 from raftnet.config import RaftConfig
 from raftnet.raft.types import (

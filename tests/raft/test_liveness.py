@@ -130,7 +130,7 @@ class LivenessTest(RaftTestCase):
 
     def test_late_turn_hears_before_it_judges(self):
         """A loop that was late gives the time first, then what its sockets held, then looks at its
-        deadlines (design.md, Elections): neither a follower nor a leader gives up for that."""
+        deadlines (raft.md, Elections): neither a follower nor a leader gives up for that."""
         cluster = Cluster([1, 2, 3])
         cluster.elect(1)
         leader, follower = cluster.core(1), cluster.core(2)

@@ -1,5 +1,5 @@
 """Steps that a leader takes by itself: learners, address conflicts, a target (thesis 4.2;
-design.md, Membership)."""
+raft.md, Membership)."""
 
 from raftnet.raft.membership import Member
 from tests.raft.changing import ChangesTestCase

@@ -104,7 +104,8 @@ class TestScenarios(unittest.TestCase):
     def test_each_opens_with_what_it_shows_and_its_section(self):
         for path in paths():
             first = path.read_text(encoding="utf-8").splitlines()[0]
-            self.assertRegex(first, r"^# (Raft \d|Thesis \d|design\.md, [A-Z])", path.name)
+            self.assertRegex(first, r"^# (Raft \d|Thesis \d|(design|raft|storage)\.md, [A-Z])",
+                             path.name)
 
     def test_a_broken_core_changes_the_trace(self):
         for what, owner, name, old, new, scenarios in BREAKS:

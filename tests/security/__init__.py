@@ -1,4 +1,7 @@
-"""The secret file, TLS, tokens and rights, from single parts to whole clusters."""
+"""The secret file, TLS, tokens and rights, from single parts to whole clusters.
+
+Long test: `python3 -m tests.lasting crowds`.
+"""
 
 from tests import folder_loader
 

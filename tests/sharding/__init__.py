@@ -1,4 +1,8 @@
-"""A store of several real clusters: routing, moves, commands, outages and upgrades."""
+"""A store of several real clusters: routing, moves, commands, outages and upgrades.
+
+The tests also cover restored and lost shards. Long tests: `python3 -m tests.sharding.long_crash`
+and `python3 -m tests.sharding.long_isolation`.
+"""
 
 from tests import folder_loader
 

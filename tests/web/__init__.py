@@ -1,4 +1,8 @@
-"""Tests of the web process."""
+"""Tests of the web process.
+
+They cover HTTP, SQS and the dashboard, also in a real browser (chromium). Long tests:
+`python3 -m tests.lasting web webwaits`.
+"""
 
 from tests import folder_loader
 

@@ -17,4 +17,18 @@ Some features are more than requests and results:
 - Watches use WatchExchange (client/watching.py). Like the above, they have a loop in each client.
 - Membership changes, snapshots and backups (admin/) are rare and slow, and may write files.
   AsyncClient runs them in a thread, with a blocking Client.
+
+These files have special subjects:
+
+- checkedforms.py: the commands that are sent with an Idempotency-Key, and the checks of their
+  stored replies.
+- routing.py, store.py, recovery.py: following MOVED; adding and syncing shards; restored and lost
+  shards.
+- moves.py: moves of slots, whose mover server/moverprocess.py starts.
+- surveys.py, jobdetails.py: read the figures that pools publish, and a job with its timeline;
+  report/taskviews.py and report/jobtexts.py turn them into text.
+- history.py, historysearch.py: write and search the history of finished jobs; values/history.py has
+  its format, and workers/pool/history.py collects its records.
+- stepreader.py: the one reader of a workflow's stored steps; values/storedsteps.py has their
+  format.
 """

@@ -1,4 +1,4 @@
-"""Cancelling jobs that may be running (docs/internals/details.md, Stopping a job).
+"""Cancelling jobs that may be running (stored-formats.md, Stopping a job).
 
 A leased message cannot be removed, so it gets a *stop request*: the key `QUEUE/stop/ID`. The worker
 pool that runs the job reads that key, stops the job, and removes the message.

@@ -1,4 +1,4 @@
-"""Recovery: letting restored shards serve again, and giving up lost ones (design.md, Sharding).
+"""Recovery: letting restored shards serve again, and giving up lost ones (sharding.md, Sharding).
 
 Both need an answer from every other shard, and restoring.py decides the owners. As in store.py, a
 command may be interrupted anywhere and run again.

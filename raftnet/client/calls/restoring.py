@@ -1,4 +1,4 @@
-"""Deciding who owns each slot after shards were restored or lost (design.md, Sharding).
+"""Deciding who owns each slot after shards were restored or lost (sharding.md, Sharding).
 
 - A *slot* is a hash bucket of names. A map has one *row* for each slot: (slot, owner, epoch). The
   *epoch* rises by one with each move, so the row with the higher epoch is the newer one.

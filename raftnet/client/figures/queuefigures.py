@@ -18,7 +18,7 @@ from raftnet.wire.surveys import POOL_KEPT_MS
 CHANGED_S = 2  # its figures have changed
 BUSY_S = 6  # it has running jobs, or its totals are very large
 RETRY_S = 10  # its last write has failed
-IDLE_S = 30
+IDLE_S = 30  # otherwise
 
 LAST_WRITE_S = 2.0  # how long a pool waits for its last write when it exits
 TASKS_MAX = 500  # further tasks of a queue are counted together under one name

@@ -1,4 +1,4 @@
-"""Tally: a worker pool's counts of the attempts of one task (docs/internals/details.md, Figures).
+"""Tally: a worker pool's counts of the attempts of one task (stored-formats.md, Figures).
 
 An *outcome* is how an attempt ended, such as "done" or "failed": one of OUTCOMES in
 values/poolfigures.py, or RETRY_AFTER_ERROR. A *period* holds the attempts of a few seconds. A
@@ -22,11 +22,11 @@ FAILURES = ("failed", RETRY_AFTER_ERROR)  # the outcomes that a period counts as
 REASON_CHARACTERS_MAX = 255
 
 _PERIOD_S = 5  # the shortest length of a period
-_PERIODS_MAX = 14
+_PERIODS_MAX = 14  # the newest periods that are kept
 _HALF_HOUR_S = 1800
 _KINDS_MAX = 100  # the kinds of reason that are remembered
-_KINDS_PUBLISHED = 3
-_FAILED_IDS_MAX = 5
+_KINDS_PUBLISHED = 3  # the kinds of reason in the published figures
+_FAILED_IDS_MAX = 5  # the ids of the newest failures that are published
 
 
 class Failure(NamedTuple):

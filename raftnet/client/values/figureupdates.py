@@ -1,4 +1,4 @@
-"""Updates of a pool's figures (docs/internals/details.md, Figures).
+"""Updates of a pool's figures (stored-formats.md, Figures).
 
 *Figures* are the statistics that a worker pool publishes in a key for each of its queues. Large
 figures have two keys. The *totals* are a value as in poolfigures.py, and are written seldom. The

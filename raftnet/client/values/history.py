@@ -1,4 +1,4 @@
-"""The history of finished jobs, as it is stored (docs/internals/details.md, History).
+"""The history of finished jobs, as it is stored (stored-formats.md, History).
 
 A *record* describes one finished job. A *batch* is the value of one key: a header, and many records
 as compressed JSON. The batches of a queue are numbered like the bytes of an endless file, so the

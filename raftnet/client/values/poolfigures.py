@@ -1,4 +1,4 @@
-"""The figures that worker pools publish, as readers see them (docs/internals/details.md, Figures).
+"""The figures that worker pools publish, as readers see them (stored-formats.md, Figures).
 
 *Figures* are the statistics that a pool writes to a key for each of its queues: its running jobs,
 and the attempts of each task. Durations are counted in a histogram, whose *buckets* end at EDGES_S.

@@ -8,5 +8,12 @@ A *job* is the call of that function for one message.
 
 The files at this level are shared by the pool, its workers and raftnet.tasks. The exceptions are
 child.py and asyncjobs.py, which only running pools of earlier releases need.
-docs/internals/design.md (Worker pools) has the design.
+docs/internals/worker-pools.md (Worker pools) has the design.
+
+- channel.py: the messages between the pool and its workers.
+- attempts.py: decides whether a job is retried.
+- control.py: stops a job.
+- outages.py: lets a running task's requests wait out an outage.
+- interrupting.py: makes a stop wait for the end of a request or query.
+- callbacks.py: decides when a stop may interrupt code that an ORM calls.
 """

@@ -1,4 +1,4 @@
-"""A machine as one shard of a store (design.md, Sharding).
+"""A machine as one shard of a store (sharding.md, Sharding).
 
 Each name belongs to one of 1,024 *slots*, and the *map* says which shard owns each slot. A set of
 slots is an integer with one bit for each. Slots move between shards in a *parcel*: a snapshot of

@@ -20,7 +20,7 @@ from raftnet.node.state import NodeState
 from raftnet.wire.operations import Operation
 from raftnet.wire.throttle import Allowance, encode_throttle
 
-_INTERVAL_MS = 1_000
+_INTERVAL_MS = 1_000  # between two grants of credits, below the memory limit
 _CREDIT_BYTES = 1_000  # the memory for one delivery: a lease, and an event with the longest texts
 _QUEUE_BYTES = 5_000  # the indexes for a queue's first failure, and its dead-letter queue
 # The bounds of the number of queues that may draw credits.

@@ -1,5 +1,11 @@
 """Decides whether and when a call reaches its task: unique calls, calls that wait for a database
-commit, and schedules."""
+commit, and schedules.
+
+- unique.py: merges calls.
+- oncommit.py: holds calls, and releases them at a database commit; ../sending.py hooks it into
+  Django.
+- deployment.py: declares schedules.
+"""
 
 from raftnet.tasks import formerlayout
 

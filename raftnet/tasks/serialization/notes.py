@@ -3,7 +3,8 @@
 The sender reads its own JSON, and `find` describes how the result differs from the original. The
 receiver reads the same JSON, and calls `restore`. A note is a dict that follows the structure of
 the value, and is empty if nothing differs. For example, {"fields": {"start": {"zone": "UTC"}}} says
-that the field `start` has lost the name of its zone. docs/internals/details.md has the format.
+that the field `start` has lost the name of its zone. The format is documented
+(stored-formats.md, Notes about values).
 """
 
 import base64

@@ -6,6 +6,10 @@ jobs, and runs them one at a time.
 
 *Virtual time* is the clock of that cluster. It stands still while a job runs. When no job is ready,
 `run` moves it straight to the next deadline, so a delay of days passes at once.
+
+- memory.py: a subclass of Client that applies its requests to a Machine.
+- queues.py, locks.py: adapt that client's loops and locks.
+- offline.py: refuses the other calls.
 """
 
 import asyncio

@@ -2,6 +2,11 @@
 
 The functions that a task calls are in ../steps.py and ../waits.py. docs/internals/stored-formats.md
 defines the stored entries.
+
+- checkpoints.py: stores steps.
+- children.py: stores the children of a gather.
+- events.py: stores events.
+- aio/: runs the parallel branches of async tasks.
 """
 
 from raftnet.tasks import formerlayout

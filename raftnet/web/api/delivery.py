@@ -36,7 +36,7 @@ from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire.queueresults import Outcome
 from raftnet.wire.slots import slot_of_delivery
 
-LEASE_S = 30.0
+LEASE_S = 30.0  # the lease of a take, and the default for other leases over HTTP
 _EXTENSIONS_PER_LEASE = 3  # so the lease is extended after a third of its time
 _JOIN_S = 0.01  # time to collect a batch of acknowledgements
 _SETTLED_S = 1.0  # a reader's timeout for a batch, which cannot end without a leader

@@ -33,7 +33,7 @@ from raftnet.web.http.messages import Problem
 from raftnet.web.http.room import RETRY
 from raftnet.web.service import Service
 
-CALLERS_MAX = 1_000
+CALLERS_MAX = 1_000  # at this limit, a new token replaces the one that has been idle longest
 _CHECKED_MAX = 8  # unknown tokens that are checked at a time
 _WAITING_MAX = 1_000  # unknown tokens that wait for their turn
 _IDLE_S = 600.0  # an unused caller is closed after this time

@@ -1,1 +1,1 @@
-"""Joins the commands of concurrent requests (docs/internals/web.md, Joined requests)."""
+"""Joins the commands of concurrent requests (design.md, Joined requests)."""

@@ -18,7 +18,7 @@ from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire.requests import NodeStatus
 
 NODE_S = 1.0  # the time limit for an answer, if the node is not far away
-_NODE_S_MAX = 8.0
+_NODE_S_MAX = 8.0  # the longest time limit for a node that is far away
 _ROUND_TRIPS = 6  # in a far node's time limit; a new connection with TLS takes four
 _BRIEF_S = 0.05  # the wait for a node that is silent, or that its leader cannot reach
 _AGAIN_S = 3.0  # a silent node is asked again this often

@@ -15,9 +15,9 @@ from raftnet.wire.statistics import Statistics
 
 QUEUES_SHOWN = 500  # a report has this many of the fullest queues
 _REST = 10  # the pause after a scan, as a multiple of its duration
-_REST_S_MAX = 15.0
+_REST_S_MAX = 15.0  # the longest pause
 _QUICK_S = 0.1  # a scan that takes no longer than this needs no pause
-_FEW_QUEUES = 1_000
+_FEW_QUEUES = 1_000  # a scan of at most this many queues needs no pause
 _WAIT_S = 2.0  # a poll's longest wait for a pause, and for a scan; Prometheus allows a scrape 10 s
 
 

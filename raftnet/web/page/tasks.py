@@ -23,7 +23,7 @@ from raftnet.web.http.messages import Problem, Response
 from raftnet.web.page.queues import link_to
 from raftnet.web.page.routing import shards_in_use
 
-_RUNNING_SHOWN = 100
+_RUNNING_SHOWN = 100  # the running jobs that the view shows at a time
 _WAIT_S = 3.0  # the wait for one shard, so that it does not hold up the others
 
 

@@ -28,7 +28,7 @@ from raftnet.wire.commands import Status
 from raftnet.wire.fields import TEXT_BYTES_MAX
 from raftnet.wire.queueresults import Description
 
-CACHE_S = 1.0
+CACHE_S = 1.0  # how long a cached record can hide a change by another web process
 _CACHED_MAX = 1_000
 _DEDUP_PREFIX_LENGTH_MAX = 8
 

@@ -16,7 +16,7 @@ from raftnet.client.calls.receives import Received
 from raftnet.client.core.clocks import clock
 from raftnet.web.http.limits import KIB, MIB
 
-BYTES_MAX = 32 * MIB
+BYTES_MAX = 32 * MIB  # of all kept answers
 _MESSAGE_BYTES = KIB  # the memory of a kept message, besides its data
 _SWEEP_S = 60.0  # the interval at which expired answers are removed
 Key = tuple[str, str, str]  # access key id, queue, and the id that the attempts share

@@ -1,4 +1,5 @@
-"""Sessions: exactly once, what is kept for how long, and the limits (design.md, Sessions)."""
+"""Sessions: exactly once, what is kept for how long, and the limits
+(state-machine.md, Sessions)."""
 
 import struct
 

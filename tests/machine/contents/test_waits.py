@@ -1,4 +1,4 @@
-"""Dequeues that wait: order of asking, every way to end, and what is kept (design.md,
+"""Dequeues that wait: order of asking, every way to end, and what is kept (state-machine.md,
 Waiting consumers)."""
 
 from raftnet.wire import commands, requests

@@ -1,4 +1,4 @@
-"""Who belongs to a cluster (design.md, Identity), on Replicas in one process."""
+"""Who belongs to a cluster (raft.md, Identity), on Replicas in one process."""
 
 import dataclasses
 import unittest

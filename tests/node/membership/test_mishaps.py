@@ -1,4 +1,4 @@
-"""How nodes know each other (design.md, Identity), where several things go wrong at once: on
+"""How nodes know each other (raft.md, Identity), where several things go wrong at once: on
 Replicas in one process."""
 
 import unittest

@@ -4,6 +4,9 @@ plans.py draws the options of pools, queues, tasks and calls together. applicati
 plan's tasks. running.py runs the plan twice: undisturbed, and with database transactions, deploys,
 older application code, cancelled neighbours and outages. verdict.py compares the two runs, and
 retries.py judges the retries of each job.
+
+Long test: `python3 -m tests.tasks.combined.long_seeds`, also with `--beside-release`. It needs
+Django.
 """
 
 from tests import folder_loader

@@ -1,4 +1,8 @@
-"""A seeded simulation of pools: their real cores and brokers, and the real state machine."""
+"""A seeded simulation of pools: their real cores and brokers, and the real state machine.
+
+One or several pools get random faults in virtual time. Long test:
+`python3 -m tests.workers.seeded.long_seeds`.
+"""
 
 from tests import folder_loader
 

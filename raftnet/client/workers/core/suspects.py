@@ -13,8 +13,8 @@ import math
 
 from raftnet.client.workers.core.jobs import Job, Settings, Worker
 
-DRAIN_S = 10.0
-_SHARE_DIVISOR = 16
+DRAIN_S = 10.0  # the longest wait for a worker's jobs to end, before a suspect runs there
+_SHARE_DIVISOR = 16  # each crash divides a job's share of a worker's slots by this
 
 
 class Suspects:

@@ -2,6 +2,12 @@
 
 This file checks the arguments, and runs a Supervisor on an event loop in a separate thread. The
 caller's thread only waits, and receives the signals.
+
+- supervisor.py: keeps the workers running.
+- forking.py: asks for forked workers.
+- driver.py: runs the core.
+- broker.py, settling.py: send the core's requests.
+- publishing.py: publishes the pool's figures, as outcomes.py counts them.
 """
 
 import asyncio

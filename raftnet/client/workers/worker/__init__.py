@@ -2,6 +2,11 @@
 
 pool/spawning.py starts it. A plain function runs in the main thread, one job at a time, or in
 other threads if the concurrency is above 1.
+
+- runner.py: calls the user's function.
+- asyncjobs.py: runs async and threaded jobs.
+- template.py: forks the workers, with --preload.
+- descriptors.py: finds the connections and files that forked workers would share.
 """
 
 import contextlib
