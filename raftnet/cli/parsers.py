@@ -3,7 +3,7 @@
 import argparse
 import functools
 
-from raftnet import CLIENT_COMMAND, CLIENT_NAME, IS_CHECKOUT, VERSION
+from raftnet import CLIENT_COMMAND, CLIENT_NAME, IS_CHECKOUT, VERSION, manual
 from raftnet.cli import arguments as kinds
 from raftnet.cli.commands import PROGRAMS, catalog
 from raftnet.cli.display import helpformat
@@ -28,6 +28,8 @@ options:
 `{PROGRAM} help all` shows the other commands, and explains the
 options. `{PROGRAM} help COMMAND` explains one command.
 Without a command, you get an interactive prompt.
+The manual starts with tutorial.md, in this folder:
+{manual.FOLDER}
 """
 _COMPATIBILITY = f"""\
 compatibility (see `help compat`):

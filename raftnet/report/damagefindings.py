@@ -7,9 +7,10 @@ and `before`, an earlier poll, is not needed here. A finding with `wrong=False` 
 from collections.abc import Iterator
 
 from raftnet.client.values.advice import AS_BEFORE
+from raftnet.manual import page_path
 from raftnet.report.clusterview import ClusterView, Finding
 
-_MANUAL = 'See "Disk failures" in raftnet/docs/operating/install.md'
+_MANUAL = f'See "Disk failures" in {page_path("troubleshooting/recovery.md")}'
 
 
 def nodes_with(now: ClusterView, name: str) -> dict[str, int]:

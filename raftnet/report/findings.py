@@ -13,6 +13,7 @@ from raftnet.client.core.endpoint import SERVERS_DEFAULT
 from raftnet.client.core.networkerrors import NO_ANSWER
 from raftnet.client.values.advice import AS_BEFORE, NEW_ADDRESS, add_node_command, new_node_command
 from raftnet.config import MemoryConfig
+from raftnet.manual import page_path
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.report.clusterview import Finding, ClusterView
 from raftnet.report.securing import with_secret
@@ -103,7 +104,7 @@ def unheard(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
                      "kill it and start it") if reason == NO_ANSWER else "Start the node"
             yield Finding("not_heard", f"{member.address} ({kind}) has not responded {outage} "
                           f"({reason}); {cost}", f'{start} {AS_BEFORE}. {IF_IT_EXITS}. To replace '
-                          'it, see "Add and remove nodes" in raftnet/docs/operating/install.md',
+                          f'it, see {page_path("operating/nodes.md")}',
                           address=member.address)
 
 

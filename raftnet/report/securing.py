@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from raftnet.client.values.advice import SECRET_FILE
+from raftnet.manual import page_path
 from raftnet.report.clockfindings import has_expired_on
 from raftnet.report.clusterview import ClusterView, Finding, Look
 from raftnet.report.statusview import Refusal, duration
@@ -20,7 +21,7 @@ from raftnet.wire.statistics import OUTDATED_CALLERS
 from raftnet.wire.text.describevalues import describe_name
 
 CALLERS_SHOWN_MAX = 10
-_MANUAL = "raftnet/docs/operating/security.md"
+_MANUAL = page_path("operating/security.md")
 
 
 class _Change(NamedTuple):

@@ -21,6 +21,7 @@ from raftnet.client.calls.store import entry_of
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.statuses import check_status
 from raftnet.errors import RaftnetError
+from raftnet.manual import page_path
 from raftnet.report.clusterview import ClusterView, Finding, Look
 from raftnet.report.kinds import KINDS, LEADING, NOW
 from raftnet.wire import requests, tokens
@@ -142,9 +143,9 @@ def of_shard(number: int, findings: list[Finding]) -> list[Finding]:
     if not number:
         return findings
     recovery = (
-        f'. If shard {number} is lost for good, restore its backup (see "Backups" in '
-        "raftnet/docs/operating/shards.md), or give up its data with `raftnet shards remove "
-        f"{number} --accept-loss`"
+        f". If shard {number} is lost for good, restore its backup, or give up its data with "
+        f'`raftnet shards remove {number} --accept-loss`. See "A shard that is lost for good" in '
+        f"{page_path('troubleshooting/recovery.md')}"
     )
     labelled = []
     for finding in findings:

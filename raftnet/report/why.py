@@ -20,6 +20,7 @@ from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.values.advice import AS_BEFORE, new_cluster_command
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
+from raftnet.manual import page_path
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.report import clockfindings, findings, securing, shardfindings, storeview
 from raftnet.report.backlogfindings import held_calls, old_messages
@@ -46,7 +47,8 @@ from raftnet.wire.text.limits import MEMORY
 PAIRS_SHOWN_MAX = 6
 ANY_READ = requests.encode_read(False, commands.encode_size(b"default"))
 BEGINS_TO_SERVE = "the node has just become ready"      # where that is not refused
-_RESTORE = 'See "Recover from a lost quorum" (--restore) in raftnet/docs/operating/install.md'
+_RESTORE = ('See "Recover from a lost quorum" (--restore) in '
+            f'{page_path("troubleshooting/recovery.md")}')
 
 
 # --- looking

@@ -21,6 +21,7 @@ from raftnet.input.paths import read_path
 from raftnet.input.quantities import SIZE_FORMS, read_size, read_time
 from raftnet.input.repeats import RepeatWarningParser
 from raftnet.input.words import Names, meant_words, names_of
+from raftnet.manual import page_path
 from raftnet.node.logs.actionlog import FORMATS, LEVELS, WARNING, ActionLog
 from raftnet.node.repair.alone import is_alone, repair_alone
 from raftnet.node.snapshots.restore import restore
@@ -381,7 +382,8 @@ def _run(address: str, arguments: argparse.Namespace, foreign: Foreign | None,
     except MemoryError:
         _end(actions, 1, "out of memory; all acknowledged data is safe. To start the node again, "
              "keep its data directory and raise ulimit -v or the container's limit, not --memory. "
-             "Then purge the largest queues that `raftnet why` names (limits.md, Memory)")
+             "Then purge the largest queues that `raftnet why` names. "
+             f"See {page_path('troubleshooting/recovery.md')}")
     except RaftnetError as error:
         if server is not None:
             with contextlib.suppress(StorageError):     # the first reason is told

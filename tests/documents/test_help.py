@@ -32,6 +32,11 @@ class Help(unittest.TestCase):
                     text=True,
                 ).stdout
                 self.assertIn("usage: ", text)
+                if program in OVERVIEWS:
+                    *lines, manual_folder = text.splitlines()
+                    self.assertTrue(os.path.samefile(manual_folder, f"{ROOT}/raftnet/docs"))
+                    self.assertTrue(os.path.isabs(manual_folder))
+                    text = "\n".join(lines)
                 self.assertEqual([line for line in text.splitlines() if len(line) > 80], [])
                 if program not in OVERVIEWS:
                     self.assertRegex(text, r"(?s)\nexamples?:.*(\.py|raftnet|zattd)")

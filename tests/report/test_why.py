@@ -5,6 +5,7 @@ import unittest
 
 from raftnet.client.core.endpoint import SERVERS_DEFAULT
 from raftnet.client.values.advice import COMMAND
+from raftnet.manual import page_path
 from raftnet.raft.membership import QuorumRule
 from raftnet.report.clusterview import Look
 from raftnet.report.statusview import duration
@@ -219,7 +220,7 @@ class WhyTest(unittest.TestCase):
         self.assert_first(self.find(play), "not_heard",
                           "h:2 (voter) has not responded for 3 min 5 s",
                           "2 of 3 voters are reachable (one more failure stops the cluster)",
-                          AS_BEFORE, "Add and remove nodes")
+                          AS_BEFORE, "operating/nodes.md")
         self.assertNotIn(".py", self.findings[0].line)
         play.statuses["h:2"] = "h:2: timed out"
         self.assert_first(self.find(play), "not_heard", "hung or suspended")
@@ -482,7 +483,7 @@ class WhyTest(unittest.TestCase):
         self.assert_found(self.find(play), "quorum_lost")
         self.assert_first(self.findings, "quorum_lost", "the quorum is lost permanently",
                           "(h:2, h:3), which leaves 1 with data, and the quorum is 2", "backup",
-                          "stop h:1 and restore", "--restore", "install.md")
+                          "stop h:1 and restore", "--restore", "recovery.md")
         self.assertNotIn("may have newer data", self.findings[0].line)
         play = Play(5)
         self.heal(play, 2, 3, 4)
@@ -498,7 +499,7 @@ class WhyTest(unittest.TestCase):
         self.assert_found(self.find(play), "quorum_lost")
         self.assert_first(self.findings, "quorum_lost", "h:1, h:2, h:3 moved damaged files aside",
                           "from a backup, or from a stopped node",
-                          "(--restore) in raftnet/docs/operating/install.md")
+                          f"(--restore) in {page_path('troubleshooting/recovery.md')}")
         play.kill(2)
         self.assert_found(self.find(play), "quorum_lost")
         self.assert_first(self.findings, "quorum_lost", "no response from h:2 (connection refused)",
