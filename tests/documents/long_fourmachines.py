@@ -1,4 +1,4 @@
-"""machines.md as readers type it in: its four machines are hosts of an emulated network, and each
+"""vagrant.md as readers type it in: its four machines are hosts of an emulated network, and each
 command runs on the one that its prompt names. `.ci/run` calls it, because it takes seconds.
 
     python3 -m unittest tests.documents.long_fourmachines
@@ -27,7 +27,7 @@ _SERVICE = re.compile(r"systemctl (enable --now|kill --signal KILL) (\S+)$")
 
 
 def with_the_pages_addresses(unit: str) -> str:
-    """Return a unit of operations.md, changed as the page says."""
+    """Return a unit of install.md or web.md, changed as the page says."""
     return unit.replace("10.0.0.10:", "192.168.56.10:").replace("10.0.0.", "192.168.56.1")
 
 
@@ -136,7 +136,8 @@ class FourMachines(unittest.TestCase):
         (vagrantfile,) = [block.text for block in found if block.language == "ruby"]
         units = {
             system.unit_name(block.text): with_the_pages_addresses(block.text)
-            for block in blocks.read("raftnet/docs/operating/install.md")
+            for page in ("install.md", "web.md")
+            for block in blocks.read(f"raftnet/docs/operating/{page}")
             if block.language == blocks.UNIT
         }
         folder = self.enterContext(tempfile.TemporaryDirectory())

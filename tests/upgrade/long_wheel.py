@@ -99,8 +99,8 @@ class WheelTest(unittest.TestCase):
 
         command = next(
             block.text
-            for block in blocks.read("raftnet/docs/operating/install.md")
-            if block.heading == "Upgrade"
+            for block in blocks.read("raftnet/docs/operating/upgrade.md")
+            if block.heading == "Upgrade the nodes"
         )
         self.call("sh", "-c", command.replace("/opt/raftnet", prefix))
         self.assertEqual(self.call(program, "--version").stdout, f"raftnet {VERSION}\n")

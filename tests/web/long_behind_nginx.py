@@ -1,5 +1,5 @@
-"""The nginx lines of operations.md, in a real nginx on loopback, with and without a path prefix,
-and with TLS for SQS.
+"""The nginx lines of operating/web.md, in a real nginx on loopback, with and without a path
+prefix, and with TLS for SQS.
 
 `python3 -m unittest tests.web.long_behind_nginx`, with nginx and chromium on the PATH; .ci/run does
 that.
@@ -31,7 +31,7 @@ BLOCKS = [
     block
     for block in re.findall(
         r"(?ms)^```text\n(.*?)^```$",
-        Path(ROOT, "raftnet/docs/operating/install.md").read_text("utf-8"),
+        Path(ROOT, "raftnet/docs/operating/web.md").read_text("utf-8"),
     )
     if "proxy_pass" in block
 ]
