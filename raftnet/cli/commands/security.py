@@ -174,7 +174,7 @@ def _expiry(expires_ms: int) -> str:
     argument(
         "--aws",
         metavar="ENDPOINT",
-        help="instead of the URL, print the four environment variables with which an AWS SDK "
+        help="instead of the URL, print the five environment variables with which an AWS SDK "
         "uses SQS with this token; ENDPOINT is the http:// or https:// URL of a web process "
         "that was started with --secret",
     ),
