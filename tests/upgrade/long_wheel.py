@@ -64,7 +64,7 @@ class WheelTest(unittest.TestCase):
     def test_the_links_of_the_installed_manual_resolve(self):
         root = str(self.folder / "unpacked")
         pages = glob.glob("raftnet/**/*.md", root_dir=root, recursive=True)
-        self.assertIn("[frame](protocol.md)", read("raftnet/docs/exploring/netcat.md", root))
+        self.assertIn("[frame](../protocol.md)", read("raftnet/docs/exploring/netcat.md", root))
         self.assertEqual(
             [each for page in pages for each in faults(page, read(page, root), root)], []
         )
