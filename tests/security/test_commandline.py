@@ -197,7 +197,8 @@ class TokenTest(Case):
             self.assertEqual((status, err), (0, ""), words)
         for words in (["stats"], ["enqueue", "x"], ["token", "list"], ["log"], ["snapshot"]):
             self.assert_one_line(run(*words, RAFTNET_URL=url), 1, "token")
-        self.assert_one_line(run("enqueue", "x", RAFTNET_URL=url), 1, "write and the prefix n.)")
+        refused = run("enqueue", "x", RAFTNET_URL=url)
+        self.assert_one_line(refused, 1, "the name default is outside", "starts with n.,")
         self.enterContext(mock.patch("raftnet.cli.editing.completion.LIMIT_S", WAIT_S))
         for line, found in (
             ("size -q ", "n.jobs \n"),

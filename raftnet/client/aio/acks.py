@@ -95,7 +95,7 @@ class AsyncAcks(AckPipeline):
             return None
         if is_moved(replies[0]):  # the queue is on another shard, so send the lease there
             return await self._client._send(lease)
-        return result_of(lease, replies[0])
+        return result_of(lease, replies[0], self._link.nodes)
 
     async def finish(self, limit_s: float = math.inf) -> None:
         """Wait for all acknowledgements, for `limit_s` or the client's time limit at most. Those

@@ -107,7 +107,7 @@ class Links:
             else:
                 slot.session.submit(request.command)
                 await link.begin(slot, slot.session, limit_s)
-                result = result_of(request, slot.reply())
+                result = result_of(request, slot.reply(), link.nodes)
         except BaseException as error:
             # After a pause, a slot's session is replaced. If the cluster has refused the new
             # session for lack of room, the request is retried in the previous one.

@@ -287,7 +287,7 @@ class AsyncRunner(ClientBase):
                     break
                 except NoAnswerError as error:  # retry with a new time limit, or raise
                     future = link.resume(slot, error, max(wait_s, 0.0) + self._timeout_s, retry_if)
-            result = result_of(request, slot.reply())
+            result = result_of(request, slot.reply(), link.nodes)
         except MalformedError as error:  # the reply does not fit the command
             link.discard(slot)  # the session's next request would let the cluster delete that reply
             if earlier is None:

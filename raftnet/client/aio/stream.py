@@ -35,6 +35,7 @@ class AsyncStream:
         self, client: AsyncRunner, queue: bytes, encode: Callable[[bytes], bytes], refusals: bool
     ) -> None:
         self._client = client
+        self._queue = queue
         self._encode = encode
         self._refusals = refusals
         self._hash_bucket = slot_of(queue)  # computed from the name; decides the queue's shard
@@ -93,7 +94,7 @@ class AsyncStream:
     def _take_ids(self) -> Iterator[int | RefusedError]:
         """Yield the ids that have arrived since the last call."""
         for reply in self._session.take_answers():
-            yield from reply_ids(reply, self._refusals)
+            yield from reply_ids(reply, self._refusals, self._queue, self._link.nodes.grant.prefix)
 
     async def settle(self) -> None:
         """Wait until all messages so far are answered."""

@@ -96,7 +96,7 @@ class BlockingAcks(AckPipeline):
                 return None
             if is_moved(replies[0]):  # the queue is on another shard, so send the lease there
                 return self._client._send(lease)
-            return result_of(lease, replies[0])
+            return result_of(lease, replies[0], self._client._nodes)
         except BaseException:
             if lease is not None and replies:
                 with contextlib.suppress(RaftnetError):

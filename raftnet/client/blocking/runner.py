@@ -234,7 +234,7 @@ class Runner(ClientBase):
                     self._run(channel, session, deadline)
             except NoAnswerError as error:
                 self._continue(channel, error, retry_if, wait_s, stop)  # retries, or raises
-            result = result_of(request, reply or session.take_answers()[0])
+            result = result_of(request, reply or session.take_answers()[0], channel.link.nodes)
         except RefusedError as error:
             if session.unanswered:
                 pool.discard(channel)

@@ -23,9 +23,10 @@ from raftnet.client.core.process import this_process
 from raftnet.client.core.replacement import SESSION_IDLE_S
 from raftnet.client.values.checks import message_data
 from raftnet.client.values.messages import read_ids
-from raftnet.client.values.statuses import check_status
+from raftnet.client.values.statuses import check_prefix, check_status
 from raftnet.errors import ErrorCode, NoAnswerError, RaftnetError, RefusedError
 from raftnet.wire import queueresults
+from raftnet.wire.commands import Status
 from raftnet.wire.requests import Reply, decode_reply
 from raftnet.wire.slots import slot_of, slot_of_session
 
@@ -58,6 +59,7 @@ class Stream:
         after_turn: Callable[[], None] = lambda: None,
     ):
         self._client = client
+        self._queue = queue
         self._slot = slot_of(queue)
         # A list of functions. Before this thread sends any other request, it calls each of them, to
         # wait for its earlier writes.
@@ -94,7 +96,7 @@ class Stream:
                         self._await_answer()
                     answers = session.take_answers()
                 for reply in answers:
-                    yield from reply_ids(reply, self._yields_refusals)
+                    yield from self._ids_of(reply)
             yield from self._drain()
             if self._channel.link.process == this_process():  # not in a forked child
                 self._pool.slot_sessions.give_back(self._slot, session, self._used_at)
@@ -111,7 +113,11 @@ class Stream:
     def take_ids(self) -> Iterator[int | RefusedError]:
         """Yield the ids that had arrived when `ids` ended with an error."""
         for reply in self._session.take_answers():
-            yield from reply_ids(reply, self._yields_refusals)
+            yield from self._ids_of(reply)
+
+    def _ids_of(self, reply: Reply) -> Iterable[int | RefusedError]:
+        prefix = self._channel.link.nodes.grant.prefix
+        return reply_ids(reply, self._yields_refusals, self._queue, prefix)
 
     def in_flight(self) -> InFlight | None:
         """Return the messages whose outcome is unknown after an error, or None if there are none.
@@ -150,7 +156,7 @@ class Stream:
             if not answers:
                 return
             for reply in answers:
-                yield from reply_ids(reply, self._yields_refusals)
+                yield from self._ids_of(reply)
 
     def _await_answer(self) -> None:
         """Wait until one more request is answered, or none is left."""
@@ -229,19 +235,26 @@ def resume_stream(
     return list(reply_ids(decode_reply(request.answer), refusals=True))
 
 
-def reply_ids(reply: Reply, refusals: bool) -> Iterable[int | RefusedError]:
+def reply_ids(
+    reply: Reply, refusals: bool, queue: bytes = b"", prefix: bytes = b""
+) -> Iterable[int | RefusedError]:
     """Return the ids in a reply to single enqueues. A refused message has a RefusedError in its
-    place if `refusals` is set; otherwise the first such error is raised."""
+    place if `refusals` is set; otherwise the first such error is raised. `queue` and the token's
+    `prefix` are for the text of that error."""
     if reply.first_message_id is not None:  # the short form of a reply: the ids are consecutive
         return range(reply.first_message_id, reply.first_message_id + reply.count)
-    return _result_ids(reply.results or [], refusals)
+    return _result_ids(reply.results or [], refusals, queue, prefix)
 
 
-def _result_ids(results: list[tuple[int, bytes]], refusals: bool) -> Iterator[int | RefusedError]:
+def _result_ids(
+    results: list[tuple[int, bytes]], refusals: bool, queue: bytes, prefix: bytes
+) -> Iterator[int | RefusedError]:
     """Yield the message ids in a list of (status, payload). For a refused message, yield its
     RefusedError if `refusals` is set, or else raise it."""
     for status, payload in results:
         try:
+            if status == Status.FORBIDDEN:
+                check_prefix([queue], prefix)
             check_status(status, payload)
         except RefusedError as error:
             if not refusals:
