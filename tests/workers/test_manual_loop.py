@@ -1,7 +1,6 @@
 """The manual's consumer loop, when a job raises an exception."""
 
 import os
-import re
 import subprocess
 import sys
 import unittest
@@ -17,18 +16,18 @@ class ConsumerLoopTest(unittest.TestCase):
         cluster = FakeCluster()
         self.addCleanup(cluster.close)
         address = cluster.node().address
-        program = next(
+        program = "".join(
             block.text
-            for block in blocks.read("raftnet/docs/reference/python.md")
-            if block.heading == "Consumer loops"
+            for block in blocks.read("raftnet/docs/queues/basics.md")
+            if block.heading in ("Send a message", "Receive and acknowledge messages")
         )
         with Client(address) as client:
             client.queue("jobs").configure(delivery_limit=1)
             client.queue("jobs").enqueue(b"\xff")  # printing it raises UnicodeEncodeError
             ended = subprocess.run(
-                [sys.executable, "-c", re.sub(r'"127\.0\.0\.1:[^"]*"', repr(address), program)],
+                [sys.executable, "-c", program],
                 cwd=ROOT,
-                env=os.environ | {"PYTHONIOENCODING": "utf-8:strict"},
+                env=os.environ | {"PYTHONIOENCODING": "utf-8:strict", "RAFTNET_SERVERS": address},
                 capture_output=True,
                 text=True,
                 timeout=60,
