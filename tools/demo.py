@@ -257,9 +257,9 @@ class Demo:
         other = self._chance.choice([node for node in cluster.nodes if node is not leader])
         self._stopped = [leader, other]
         how = "Ctrl-C" if self._ctrl_c else "kill -9"
-        self.step(f"Stop the leader {leader.address} (pid {leader.pid}) and {other.address} (pid "
-                  f"{other.pid}) with {how}")
-        for node in self._stopped:
+        self.step(f"Stop {other.address} (pid {other.pid}), then the leader {leader.address} (pid "
+                  f"{leader.pid}), with {how}")
+        for node in (other, leader):    # the follower first, so that it cannot vote in the election
             if self._ctrl_c:
                 status = node.interrupt(self._ready_s)
                 self.check(status == 0, f"{node.address} exited with status {status}")

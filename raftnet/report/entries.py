@@ -11,6 +11,7 @@ from raftnet.raft.membership import (
     Membership,
     decode_membership,
 )
+from raftnet.wire.address import address_order
 from raftnet.wire.text.describe import describe_batch
 
 _REMOVED_SHOWN = 5      # the newest
@@ -32,7 +33,8 @@ def entry_commands(entry: Entry, readable: bool = False) -> list[str]:
 def describe_membership(membership: Membership, readable: bool = False) -> str:
     """One line: who is in, and which of them vote; and, where there is any, who was removed, whom
     the members are being set to, and the version of the replicated state."""
-    members = ", ".join(describe_member(membership, member) for member in membership.members)
+    ordered = sorted(membership.members, key=lambda member: address_order(member.address))
+    members = ", ".join(describe_member(membership, member) for member in ordered)
     forming = " (cluster not formed yet)," if readable else " not founded yet,"
     founded = "" if membership.founded else forming
     text = (f"membership{founded} quorum {membership.quorum} "

@@ -4,6 +4,7 @@ import contextlib
 import glob
 import io
 import os
+import signal
 import subprocess
 import sys
 import tempfile
@@ -72,6 +73,22 @@ class Demonstration(unittest.TestCase):
         self.assertIn("already exists", done.stdout)
 
 
+class StopOrderTest(unittest.TestCase):
+    """The election must be held among the four nodes that remain."""
+
+    def test_the_follower_stops_before_the_leader(self):
+        for ctrl_c, call in ((False, "kill"), (True, "interrupt")):
+            nodes = mock.Mock()
+            for node in (nodes.leader, nodes.follower):
+                node.interrupt.return_value, node.exit_status = 0, -signal.SIGKILL
+            cluster = mock.Mock(addresses=[], nodes=[nodes.leader, nodes.follower])
+            cluster.leader.return_value = nodes.leader
+            with contextlib.redirect_stdout(io.StringIO()):
+                Demo(cluster, ctrl_c).stop_leader_and_another()
+            self.assertEqual([name for name, _, _ in nodes.mock_calls],
+                             [f"follower.{call}", f"leader.{call}"])
+
+
 class LateEntryTest(unittest.TestCase):
     """An entry that comes while the logs are compared."""
 
@@ -98,8 +115,9 @@ class LeadershipChangesTest(unittest.TestCase):
     """A command at the leader, on a network where it may lose its leadership in that moment."""
 
     RESUME = ("mqclient: the request timed out and may have been executed (outcome unknown)\n"
-              "mqclient: to get the outcome, repeat the command within 5 minutes with --resume "
-              "8fc9:1 (after that, it only reports the outcome and does not retry)\n")
+              "mqclient: to get the outcome, repeat the command within 4 minutes with --resume "
+              "8fc9:1 (after that, the outcome may stay unknown, but the request is never "
+              "executed twice)\n")
 
     def given(self, *outcomes: tuple[int, str, str]):
         """(what came of it, the words that mqclient was given) when it ends like this."""

@@ -25,6 +25,7 @@ from raftnet.report.backlogs import Backlogs, may_have_backlogs, read_backlogs
 from raftnet.report.clusterview import ClusterView, Finding, Look
 from raftnet.report.largestfindings import key_count
 from raftnet.termination import cleanup_before_termination
+from raftnet.wire.address import address_order
 from raftnet.wire.requests import NodeStatus
 
 COMMANDS = Commands()
@@ -107,7 +108,7 @@ def members(client: Client, arguments: argparse.Namespace, output: Output) -> in
             output.say(line)
     else:
         from raftnet.cli.display import membertable     # slow to load, seldom needed
-        found.sort(key=lambda member: membertable.address_order(member["address"]))
+        found.sort(key=lambda member: address_order(member["address"]))
         table = statusview.members_lines(found, leader.address, output.readable)
         notes = [*under_way, statusview.quorum_line(leader)]
         limit = output.terminal_width

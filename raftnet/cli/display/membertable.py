@@ -1,4 +1,4 @@
-"""The table of `members`: sorted by address, and narrowed to fit a terminal."""
+"""The table of `members`, narrowed to fit a terminal."""
 
 import re
 import textwrap
@@ -7,18 +7,6 @@ from raftnet.cli.terminal.text import columns, width
 
 _ROUND_TRIP = "RTT"
 _OPTIONAL = ("LAST SEEN", _ROUND_TRIP, "MATCH", "NODE")  # in the order in which they are dropped
-
-
-def address_order(address: str) -> list[str | int]:
-    """Return a sort key that compares numbers by value, so 10.0.0.9 comes before 10.0.0.10."""
-    key: list[str | int] = []
-    for index, part in enumerate(re.split(r"([0-9]+)", address)):
-        is_number = index % 2 == 1  # the split alternates between text and digits
-        if is_number:
-            key.append(int(part))
-        else:
-            key.append(part)
-    return key
 
 
 def fit(table: list[str], notes: list[str], limit: int) -> list[str]:

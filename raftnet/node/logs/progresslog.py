@@ -11,6 +11,7 @@ from raftnet.node.state import NodeState
 from raftnet.raft.core import Raft
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.raft.types import Role
+from raftnet.wire.address import address_order
 from raftnet.wire.operations import Operation
 from raftnet.wire.text.describe import describe_batch
 
@@ -55,6 +56,7 @@ def executed_text(state: NodeState, entry: Entry) -> str:
                 acknowledged_by.append(state.address)
         elif raft.progress[node_id].match_index >= entry.index:
             acknowledged_by.append(state.address_of(node_id))
+    acknowledged_by.sort(key=address_order)
     return (
         f"{text}; acknowledged by {len(acknowledged_by)} of {len(voters)} "
         f"({', '.join(_shorten_addresses(acknowledged_by))}), {raft.membership.quorum} needed"

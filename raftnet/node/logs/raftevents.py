@@ -10,6 +10,7 @@ from raftnet.node.state import NodeState
 from raftnet.raft.types import (
     Append, AppendReply, Heartbeat, HeartbeatReply, Message, Outgoing, PreVote, PreVoteReply, Role,
     TimeoutNow, Vote, VoteReply)
+from raftnet.wire.address import address_order
 
 
 def _name(state: NodeState, node_id: int) -> str:
@@ -71,7 +72,8 @@ def log_role(state: NodeState, was_leader: bool) -> None:
 def log_membership(state: NodeState) -> None:
     """The newest membership in the log."""
     membership = state.raft.membership
-    words = [f"{m.address}{'' if m.voter else ' (learner)'}" for m in membership.members]
+    members = sorted(membership.members, key=lambda member: address_order(member.address))
+    words = [f"{m.address}{'' if m.voter else ' (learner)'}" for m in members]
     state.actions.say("membership", "members at index %d: %s; quorum %d%s",
                       state.raft.log.membership_index, ", ".join(words), membership.quorum,
                       "" if membership.founded else "; waiting for all initial members to confirm")

@@ -5,7 +5,9 @@ import unittest
 
 from raftnet.errors import ErrorCode
 from raftnet.node.logs.progresslog import executed_text, heartbeat_text
+from raftnet.node.logs.raftevents import log_membership
 from raftnet.raft.membership import QuorumRule
+from raftnet.report.entries import describe_membership
 from raftnet.wire import commands, joining, queuecommands, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.queuecommands import Setting
@@ -50,6 +52,21 @@ class TestEntries(WatchingCase):
         self.pass_s(0.3)
         for follower in others[1:]:
             self.assertIn(line.partition("; acknowledged")[0], follower.lines.lines)
+
+    def test_members_are_sorted_by_address(self):
+        addresses = [f"127.0.0.1:{port}" for port in range(997, 1003)]
+        leader, _ = self.founded(*addresses)
+        self.assert_enqueued(self.nodes.enqueue(leader, b"1"))
+        self.pass_s(0.3)
+        state = leader.state
+        # A membership is ordered by node id, so the test needs ids in another order.
+        self.assertNotEqual([member.address for member in state.raft.membership.members], addresses)
+        log_membership(state)
+        self.assertIn(f": {', '.join(addresses)}; quorum 4", leader.lines.lines[-1])
+        self.assertIn(", ".join(addresses), describe_membership(state.raft.membership))
+        last = state.raft.log.last_index
+        (entry,) = state.raft.log.entries(last, last, 1 << 30)
+        self.assertIn("(997, 998, 999, 1000, 1001, 1002)", executed_text(state, entry))
 
     def test_only_what_somebody_asked_for(self):
         leader, _ = self.founded(A)
