@@ -72,7 +72,7 @@ workloads:
               memory, disk space and times; the kinds are plain and ttl
   snapshots   fixed amounts of work, with the snapshots that they cause; the
               kinds are put, lease-ack, keys, plain, ttl, traffic, replay,
-              groups and fork (see raftnet/docs/internals/costs.md)
+              groups and fork (see raftnet/docs/internals/benchmarks.md)
 
 examples:
   python3 tools/bench.py --local 3

@@ -3,7 +3,7 @@
     python3 -m unittest tests.node.long_slow_requests       prints each time; takes a few minutes
 
 A test fails if a request takes more than a second and its kind has no row in "Slow requests" of
-costs.md. The requests are as large as protocol.md allows, and the machine has the default limits.
+benchmarks.md. The requests are as large as protocol.md allows, with the machine's default limits.
 """
 
 import gc
@@ -40,7 +40,7 @@ from tests.support import timelimits
 from tools.processes import ROOT
 
 LIMIT_S = 1.0
-PAGE = Path(ROOT, "raftnet/docs/internals/costs.md")
+PAGE = Path(ROOT, "raftnet/docs/internals/benchmarks.md")
 SECTION = PAGE.read_text("utf-8").partition("## Slow requests\n")[2]
 LISTED = re.findall(r"(?m)^\| (.+?) \|.* s \|$", SECTION.partition("\n## ")[0])
 LIMITS = MachineConfig()
@@ -123,7 +123,7 @@ class SlowRequestsTest(unittest.TestCase):
                 self.assertEqual(Status(reply.results[0][0]), status, reply.results[0][1][:99])
             if kind not in LISTED:
                 timelimits.at_most(f"{kind}: {detail}", seconds, LIMIT_S, "s")
-                self.assertLessEqual(seconds, LIMIT_S, "costs.md does not list this request")
+                self.assertLessEqual(seconds, LIMIT_S, "benchmarks.md does not list this request")
 
     def test_enqueues(self) -> None:
         self.measure(
