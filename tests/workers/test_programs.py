@@ -1,7 +1,6 @@
-"""The programs of python.md and workers.md, as their readers run them, while things go wrong."""
+"""The programs of tasks/workers.md, as their readers run them, while things go wrong."""
 
 import contextlib
-import itertools
 import os
 import shutil
 import signal
@@ -18,7 +17,7 @@ from tests.documents import blocks
 from tests.thorough import only_thorough
 from tools.processes import ROOT, LocalCluster, wait_until
 
-_PAGES = ("raftnet/docs/reference/python.md", "raftnet/docs/tasks/workers.md")
+_PAGE = "raftnet/docs/tasks/workers.md"
 _LIMIT_S = 60.0
 _LINES_MAX = 20
 _COPYING = """
@@ -46,7 +45,7 @@ class ProgramsCase(unittest.TestCase):
     def setUpClass(cls) -> None:
         cls.folder = Path(cls.enterClassContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
         cls.texts = {}
-        for block in itertools.chain(*map(blocks.read, _PAGES)):
+        for block in blocks.read(_PAGE):
             name = block.text.partition(".py")[0].removeprefix("# ")
             if block.language == blocks.PYTHON and name.isidentifier():
                 cls.texts[name] = block.text
@@ -103,7 +102,7 @@ class Programs(ProgramsCase):
         self.client = self.enterContext(Client([cluster.node().address]))
 
     def test_they_are_short(self) -> None:
-        self.assertEqual(set(self.texts), {"pool", "crawl", "database"})
+        self.assertEqual(set(self.texts), {"previews", "pool", "crawl", "database"})
         for name, text in self.texts.items():
             self.assertLess(len(text.splitlines()), _LINES_MAX, name)
 
