@@ -386,6 +386,9 @@ class PreloadedTest(OnNodeTest):
     OPTIONS = ("--preload", "--max-jobs", "1")
 
 
+CHECK_OUT = "from shop.checkout import check_out; print(check_out([{}]))"
+
+
 class ManualTest(long_frameworks.ProjectCase):
     """The two projects of docs/tasks/django.md, whose app needs no option MODULES."""
 
@@ -397,7 +400,9 @@ class ManualTest(long_frameworks.ProjectCase):
         with open(self.folder / "project/settings.py", "a", encoding="utf-8") as file:
             file.write('INSTALLED_APPS += ["shop"]\n')
         page = [
-            each for each in blocks.read("raftnet/docs/tasks/django.md") if each.heading == heading
+            each
+            for each in blocks.read("raftnet/docs/tasks/django.md")
+            if each.heading in (heading, "Transactions")
         ]
         for block in page:
             if block.language == blocks.PYTHON:
@@ -415,10 +420,15 @@ class ManualTest(long_frameworks.ProjectCase):
             "-c",
             "from shop.tasks import total; print(total.enqueue([1, 2]).id)",
         ).stdout.strip()
+        shell = ("manage.py", "shell", "-v0", "-c")
+        committed = self.python(*shell, CHECK_OUT.format(4)).stdout.strip()
+        self.assertIn("negative price", self.python(*shell, CHECK_OUT.format(-4), status=1).stderr)
         (command,) = (block.text for block in page if "raftnet work" in block.text)
         variable, _, _, *arguments = shlex.split(command)
         self.python(*WORK, *arguments, "--burst", "--processes", "1", **dict([variable.split("=")]))
         self.assertEqual(self.client.queue(queue).job(int(id.split(":")[-1])).result(0), 3)
+        self.assertEqual(self.client.queue(queue).job(int(committed.split(":")[-1])).result(0), 4)
+        self.assertEqual(self.client.queue(queue).describe().delayed, 1, "the rolled-back call")
         self.assertEqual(
             [each.name for each in self.client.schedules(queue)], ["task:shop.tasks.total"]
         )
