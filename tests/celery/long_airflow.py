@@ -57,14 +57,16 @@ class Recipe(unittest.TestCase):
         self.expected_executions = []
 
     def page_settings(self):
-        return exported(block_under("Settings", "export").text.replace(PAGE_NODES, self.nodes))
+        return exported(
+            block_under("Set the broker", "export").text.replace(PAGE_NODES, self.nodes)
+        )
 
     def token_settings(self):
-        (step,) = blocks.steps(block_under("A token", "$ raftnet"))
+        (step,) = blocks.steps(block_under("Use a token", "$ raftnet"))
         url = self.site.shell(
             step.command, RAFTNET_SERVERS=self.nodes, RAFTNET_SECRET_FILE=secret_file()
         )
-        return exported(block_under("A token", "export").text.replace(step.shown, url))
+        return exported(block_under("Use a token", "export").text.replace(step.shown, url))
 
     def check_faults(self):
         first = self.cluster.nodes[0]  # which every new process dials first

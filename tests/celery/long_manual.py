@@ -15,9 +15,11 @@ from unittest import mock
 
 from tests.celery.project import LIMIT_S, kill
 from tests.documents import blocks
+from tests.support.secretfiles import secret_file
 from tools.processes import ROOT, LocalCluster, die_with_parent, own_environment
 
 PAGE = "raftnet/docs/switching/celery.md"
+TASKS, SESSION, TOKEN, EXPORT, PREFIX, SETTINGS, COUNTDOWN = blocks.read(PAGE)
 PROGRAMS = {
     "python3": sys.executable,
     "raftnet": f"{sys.executable} -m raftnet",
@@ -63,33 +65,53 @@ class Examples(unittest.TestCase):
         self.assertEqual(process.returncode, 0, command)
         return output
 
-    def test_they_print_what_the_page_shows(self):
-        cluster = self.enterContext(LocalCluster(1)).start()
+    def prepare(self, cluster):
+        """Make a folder with an installation's metadata and the page's application."""
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
-        metadata = install_entry_points(self.folder)
+        self.metadata = install_entry_points(self.folder)
         self.variables = own_environment() | {
             "PYTHONPATH": ROOT,
             "C_FORCE_ROOT": "1",
             "RAFTNET_SERVERS": cluster.addresses[0],
         }
-        tasks, session, settings = blocks.read(PAGE)
-        (self.folder / "tasks.py").write_text(tasks.text, "utf-8")
-        (self.folder / "celeryconfig.py").write_text(settings.text, "utf-8")
+        (self.folder / "tasks.py").write_text(TASKS.text, "utf-8")
 
-        for step in blocks.steps(session):
-            command = step.command.strip()
-            if command.endswith(" &"):
-                worker = self.shell(command.removesuffix(" &"), stdout=subprocess.DEVNULL)
-                self.addCleanup(kill, worker)
-            else:
-                self.assertEqual(self.output(command), step.shown)
+    def take(self, step):
+        command = step.command.strip()
+        if command.endswith(" &"):
+            worker = self.shell(command.removesuffix(" &"), stdout=subprocess.DEVNULL)
+            self.addCleanup(kill, worker)
+        elif "..." in step.shown:
+            output = self.output(command)
+            self.assertTrue(blocks.comes(output, step.shown), output)
+        else:
+            self.assertEqual(self.output(command), step.shown)
+
+    def test_a_token_with_a_prefix(self):
+        self.prepare(self.enterContext(LocalCluster(1, secret=secret_file())).start())
+        (create,) = blocks.steps(TOKEN)
+        with mock.patch.dict(self.variables, RAFTNET_SECRET_FILE=secret_file()):
+            url = self.output(create.command)
+        self.assertTrue(blocks.comes(url, create.shown), url)
+        self.assertEqual(EXPORT.text, f"export RAFTNET_URL={create.shown}")
+        del self.variables["RAFTNET_SERVERS"]
+        self.variables["RAFTNET_URL"] = url.strip()
+        (self.folder / "tasks.py").write_text(TASKS.text + PREFIX.text, "utf-8")
+        for step in blocks.steps(SESSION):
+            self.take(step._replace(command=step.command.replace("-q celery", "-q shop/celery")))
+
+    def test_they_print_what_the_page_shows(self):
+        self.prepare(self.enterContext(LocalCluster(1)).start())
+        (self.folder / "celeryconfig.py").write_text(SETTINGS.text, "utf-8")
+        for step in blocks.steps(SESSION) + blocks.steps(COUNTDOWN):
+            self.take(step)
 
         readme = Path(ROOT, "README.md").read_text("utf-8")
         urls = dict(re.findall(r"`(CELERY_\w+)=(\S+)`", readme))
         with mock.patch.dict(self.variables, urls):
             self.assertEqual(self.output("python3 -", PRODUCER.format("")), "9\n")
 
-        shutil.rmtree(metadata)  # the page's settings need no installation
+        shutil.rmtree(self.metadata)  # the page's settings need no installation
         source = PRODUCER.format('config_source="celeryconfig"')
         self.assertEqual(self.output("python3 -", source), "9\n")
 

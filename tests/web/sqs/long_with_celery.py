@@ -27,7 +27,7 @@ PREFIX = "shop-"
 SHOP = f"""
 import os, time
 from raftnet import Client
-from tasks import add, app
+from sqstasks import add, app
 
 client = Client()
 app.conf.broker_transport_options["queue_name_prefix"] = "{PREFIX}"
@@ -57,7 +57,7 @@ def note(queue, text, gate=None):
 
 
 class ProjectCase(unittest.TestCase):
-    """A folder with the manual's tasks.py. Subclasses set `variables` for its processes."""
+    """A folder with the manual's sqstasks.py. Subclasses set `variables` for its processes."""
 
     @classmethod
     def setUpClass(cls):
@@ -65,9 +65,9 @@ class ProjectCase(unittest.TestCase):
         (text,) = (
             block.text
             for block in blocks.read("raftnet/docs/switching/sqs.md")
-            if block.text.startswith("# tasks.py")
+            if block.text.startswith("# sqstasks.py")
         )
-        (cls.folder / "tasks.py").write_text(text, "utf-8")
+        (cls.folder / "sqstasks.py").write_text(text, "utf-8")
         cls.variables = own_environment() | {"PYTHONPATH": ROOT}
 
     @classmethod
@@ -132,22 +132,22 @@ class AsPrinted(ProjectCase):
         cls.queue = cls.enterClassContext(Client(address)).queue("celery")
 
     def call(self):
-        return self.python("-c", "from tasks import add; print(add.delay(2, 3).get())")
+        return self.python("-c", "from sqstasks import add; print(add.delay(2, 3).get())")
 
     def wait_for_poll(self):
         wait_until(lambda: self.queue.describe().waiting, LIMIT_S, "the worker polls")
 
     def test_a_task_a_warm_shutdown_during_a_long_poll_and_a_purge(self):
-        with self.worker("tasks") as worker:
+        with self.worker("sqstasks") as worker:
             self.assertEqual(self.call(), "5\n")
             self.wait_until_empty(self.queue)
             self.wait_for_poll()
             worker.terminate()
             self.assertEqual(worker.wait(LIMIT_S), 0)
-        self.python("-c", "from tasks import add; add.delay(2, 3)")
+        self.python("-c", "from sqstasks import add; add.delay(2, 3)")
         found = self.queue.describe()
         self.assertEqual((found.ready, found.leased, found.waiting), (1, 0, 0))
-        self.python("-m", "celery", "-A", "tasks", "purge", "--force")
+        self.python("-m", "celery", "-A", "sqstasks", "purge", "--force")
         self.assertEqual(self.queue.describe().ready, 0)
 
     def test_a_worker_survives_a_restart_of_the_web_process(self):
@@ -155,7 +155,7 @@ class AsPrinted(ProjectCase):
             self.skipTest(
                 "kombu 5.7.0 stops polling after a failed request (docs/switching/sqs.md, Celery)"
             )
-        with self.worker("tasks"):
+        with self.worker("sqstasks"):
             self.wait_for_poll()
             self.served.web.kill()
             wait_until(lambda: not self.queue.describe().waiting, LIMIT_S, "the wait has ended")

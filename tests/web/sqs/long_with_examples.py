@@ -3,7 +3,7 @@
     NPM_PREFIX=FOLDER python -m unittest tests.web.sqs.long_with_examples
 
 Python needs boto3, and FOLDER/node_modules needs @aws-sdk/client-sqs.
-long_with_celery.py runs tasks.py.
+long_with_celery.py runs sqstasks.py.
 """
 
 import os
@@ -28,9 +28,12 @@ ISOLATION = {
 class Examples(unittest.TestCase):
     def test_they_print_what_the_page_shows(self):
         variables, *examples = (
-            block for block in blocks.read(PAGE) if not block.text.startswith("# tasks.py")
+            block for block in blocks.read(PAGE) if not block.text.startswith("# sqstasks.py")
         )
-        self.assertEqual([block.language for block in examples], [blocks.PYTHON, blocks.SCRIPT])
+        self.assertEqual(
+            [block.language for block in examples],
+            [blocks.PYTHON, blocks.SCRIPT, blocks.PYTHON, blocks.PYTHON],
+        )
         # Without these, an SDK would look for AWS.
         self.assertRegex(
             variables.text,
@@ -43,14 +46,11 @@ class Examples(unittest.TestCase):
             Path(terminal.folder, modules.name).symlink_to(modules)
             terminal.take(Step("raftnet cluster", None), PAGE)
             terminal.read(variables)
-            python, script = examples
-            # In a process of its own, which has the page's variables.
-            terminal.take(
-                Step(
-                    f"python3 - <<{blocks.END}\n{python.text}{blocks.END}\n", blocks.printed(python)
-                ),
-                str(python),
-            )
-            terminal.read(script)
+            for block in examples:
+                if block.language == blocks.SCRIPT:
+                    terminal.read(block)
+                else:  # in a process of its own, which has the page's variables
+                    command = f"python3 - <<{blocks.END}\n{block.text}{blocks.END}\n"
+                    terminal.take(Step(command, blocks.printed(block)), str(block))
             for queue in ("mail", "orders.fifo"):  # the messages were deleted
                 terminal.take(Step(f"raftnet inspect -q {queue} --state all", "", status=3), PAGE)
