@@ -17,6 +17,7 @@ from raftnet.client.client import Client
 from raftnet.client.core.authentication import is_unauthenticated
 from raftnet.client.core.endpoint import SERVERS_DEFAULT
 from raftnet.client.core.unreachable import CHECK_ADDRESSES, START_CLUSTER
+from raftnet.client.values.statuses import OUTSIDE_PREFIX
 from raftnet.errors import (ErrorCode, FrameError, MalformedError, NoAnswerError, RaftnetError,
                             RefusedError)
 from raftnet.wire.commands import Status
@@ -100,9 +101,9 @@ def _perform(client: Client, arguments: argparse.Namespace, output: Output) -> i
             return NO_ANSWER
         output.say(f"{error}; run `{CLIENT_COMMAND} why` to diagnose the problem")
         if error.resume is not None:
-            output.say("to get the outcome, repeat the command within 5 minutes with "
-                       f"{output.resumed_with}--resume {client.resume_token} (after that, it only "
-                       "reports the outcome and does not retry)")
+            output.say("to get the outcome, repeat the command within 4 minutes with "
+                       f"{output.resumed_with}--resume {client.resume_token} (after that, the "
+                       "outcome may stay unknown, but the request is never executed twice)")
         return NO_ANSWER
     except RefusedError as error:
         if error.code != ErrorCode.FORBIDDEN:
@@ -126,7 +127,7 @@ def _forbidden_text(client: Client, command: str, error: RefusedError) -> str:
     text = str(error)
     if f"`{command}`" not in text:
         text = text.replace("FORBIDDEN: ", f"FORBIDDEN: cannot run `{command}`: ", 1)
-    if error.status != Status.FORBIDDEN:
+    if error.status != Status.FORBIDDEN or OUTSIDE_PREFIX in text:
         return text
     role, _, prefix = client.rights()       # the status alone names neither
     return (f"{text} (this token has the role {role.name.lower()}"

@@ -94,7 +94,7 @@ class TakingTest(PiecesCase):
                         "request failed: the request timed out",
                         err,
                     )
-                    more = err.split("within 5 minutes with ")[1].split(" (after")[0].split()
+                    more = err.split("within 4 minutes with ")[1].split(" (after")[0].split()
                     self.assertEqual(
                         more[:2], ["--resume", more[1]] if count == "all" else ["-n", "50"]
                     )
