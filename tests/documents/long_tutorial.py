@@ -176,6 +176,7 @@ def check_the_claims(reader: Reader) -> None:
     assert steps == ["charged", "packing", "packing", "shipped"], log
     assert re.findall(r"(?m)^mailed (\w+)", log) == ["ada", "bob", "eve", "kim"], log
 
+    assert (reader.folder / "shop.url").stat().st_mode & 0o077 == 0, "others can read the token"
     reader.run(4, "export RAFTNET_URL=$(cat shop.url); touch mail-is-down", "")
     assert reader.terminal(4).run("raftnet enqueue -q payroll x")[0] == 1, "the prefix is ignored"
     reader.run(4, "curl -d email=max@example.com localhost:8000/orders", "order 5\n")
