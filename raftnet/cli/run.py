@@ -142,7 +142,7 @@ def _interrupted(client: Client, arguments: argparse.Namespace, output: Output) 
         again = argparse.Namespace(**vars(arguments) | {"wait": MOMENT_S})
         if ask_again(client, lambda own: arguments.action(own, again, output)) is not None:
             return INTERRUPTED
-    output.say("interrupted; to get the outcome, repeat the command within 5 minutes with "
+    output.say("interrupted; to get the outcome, repeat the command within 4 minutes with "
                f"{output.resumed_with}--resume {client.resume_token}")
     return INTERRUPTED
 
@@ -167,7 +167,7 @@ def _unwritten(client: Client, output: Output) -> int:
     if token is not None:
         client.keep_replies()
         output.say("the request was executed, but its result could not be written: "
-                   f"{error.strerror}; to get the result, repeat the command within 5 minutes with "
+                   f"{error.strerror}; to get the result, repeat the command within 4 minutes with "
                    f"{output.resumed_with}--resume {token}")
     elif not closed:
         output.say(f"the result could not be written: {error.strerror}")

@@ -189,6 +189,6 @@ class Following:
                 options["--resume"] = self._client.resume_token
         command = command_again(self._arguments, options)
         if is_outcome_unknown:
-            self._output.last = f"to continue, run within 5 minutes: {command}"
+            self._output.last = f"to continue, run within 4 minutes: {command}"
         else:
             self._output.last = f"to continue, run: {command}"

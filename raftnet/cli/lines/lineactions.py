@@ -303,7 +303,7 @@ class _Lines:
     def _say_how_to_go_on(self, place: LinePlace) -> None:
         """In the last line, unless that cannot be, or is to begin anew, or somebody types."""
         if (place.line > 1 or place.session) and not self._nobody_knows and not sys.stdin.isatty():
-            limit = " within 5 minutes" if place.session else ""
+            limit = " within 4 minutes" if place.session else ""
             self._output.last = (f"to continue, pass the same input{limit} to: "
                                  f"{command_again(self._arguments, {'--resume': str(place)})}")
 
