@@ -1,4 +1,4 @@
-"""The recipe of migrating.md for Flask and SQLAlchemy, with the real libraries and SQLite.
+"""The recipe of tasks/flask-fastapi.md for Flask and SQLAlchemy, with the real libraries and SQLite.
 
 python -m unittest tests.tasks.long_flask
 """
@@ -94,7 +94,7 @@ class FlaskTest(ProjectCase):
     def setUp(self):
         (recipe,) = (
             block.text
-            for block in blocks.read("raftnet/docs/switching/porting.md")
+            for block in blocks.read("raftnet/docs/tasks/flask-fastapi.md")
             if block.text.startswith("# signups.py")
         )
         self.write("signups.py", recipe)
