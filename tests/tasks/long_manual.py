@@ -1,5 +1,8 @@
 """The programs of the manual's pages about tasks, with FastAPI in uvicorn, pytest and more.
 
+tests/documents/test_pages.py types these pages too, but it only saves the files that need a library
+or pytest. This module runs those files.
+
 python -m unittest tests.tasks.long_manual
 """
 
@@ -12,22 +15,22 @@ import threading
 import unittest
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from tests.documents import blocks
-from tests.documents.terminal import Terminal
+from tests.documents import blocks, left_out
 from tests.systems.long_frameworks import LIMIT_S, WORK, ProjectCase
 from tools.processes import HOST, free_ports, port_is_taken, wait_until
 
-BLOCKS = [
-    block
-    for name in (
-        "tasks/basics",
-        "tasks/workflows",
-        "tasks/cancelling",
-        "tasks/hooks",
-        "switching/porting",
-    )
-    for block in blocks.read(f"raftnet/docs/{name}.md")
-]
+PAGES = (
+    "basics",
+    "cancelling",
+    "flask-fastapi",
+    "hooks",
+    "schedules",
+    "testing",
+    "unique",
+    "values",
+    "workflows",
+)
+BLOCKS = [block for name in PAGES for block in blocks.read(f"raftnet/docs/tasks/{name}.md")]
 FILES = {name[1]: block.text for block in BLOCKS if (name := re.match(r"# (\w+\.py)", block.text))}
 ORDER = """
 import httpx, pathlib, shop, sys
@@ -177,7 +180,7 @@ class ManualTest(ProjectCase):
 
     def test_the_tests_pass_without_a_cluster(self):
         ended = self.python("-m", "pytest", "-q", RAFTNET_SERVERS="not an address")
-        self.assertIn("4 passed", ended.stdout)
+        self.assertIn("6 passed", ended.stdout)
 
     def test_the_shop_on_real_nodes(self):
         mail = socketserver.TCPServer((HOST, 0), MailServer)
@@ -219,25 +222,33 @@ class ManualTest(ProjectCase):
 
     def test_the_webhook_reports_a_payment(self):
         self.start_pool("payments:app", self.folder, self.variables)
-        url = self.start_uvicorn("payments:api")
+        url = self.start_uvicorn("webhook:api")
         self.assertEqual(self.python("-c", PAYMENT, url).stdout, "true\nshipped\n")
 
-    def test_the_other_examples(self):
-        terminal = self.enterContext(Terminal())
-        terminal.take(blocks.Step("raftnet cluster", None), "tasks.md")
-        for app in ("pictures:app", "payments:app"):
-            self.start_pool(
-                app, self.folder, self.variables | {"RAFTNET_SERVERS": terminal.servers}
-            )
-        self.python("jobs.py")
-        for block in BLOCKS:
-            if block.language == blocks.CONSOLE:
-                terminal.read(block)
-            elif block.text not in FILES.values():
-                self.assertEqual(
-                    self.python("-c", block.text, RAFTNET_SERVERS=terminal.servers).stdout,
-                    blocks.printed(block),
-                )
+    def test_a_model_keeps_its_unset_fields(self):
+        (block,) = (block for block in BLOCKS if block.text == FILES["profiles.py"])
+        self.assertEqual(self.python("profiles.py").stdout, blocks.printed(block))
+
+    def test_no_example_is_left_without_a_test(self):
+        """pytest finds the files `test_*.py`, and long_flask.py runs signups.py."""
+        skipped = [
+            block
+            for block in BLOCKS
+            if block.page.removeprefix("raftnet/docs/") in left_out.DOCUMENTS
+            or left_out.is_among(block, [*left_out.BLOCKS, *left_out.LONGER])
+        ]
+        self.assertEqual([str(block) for block in skipped if block.text not in FILES.values()], [])
+
+        own = {"raftnet", *sys.stdlib_module_names, *(name.removesuffix(".py") for name in FILES)}
+        with_libraries = {
+            name
+            for name, text in FILES.items()
+            if set(re.findall(r"(?m)^(?:from|import) (\w+)", text)) - own
+            and not name.startswith("test_")
+        }
+        self.assertEqual(
+            with_libraries, {"exports.py", "profiles.py", "shop.py", "signups.py", "webhook.py"}
+        )
 
     def test_each_run_is_a_span_of_opentelemetry(self):
         self.assertEqual(
