@@ -6,22 +6,26 @@ import re
 import unittest
 from collections.abc import Iterator
 
+from raftnet.manual import page_path
+
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 MANUAL = "raftnet/docs"
 WALK = "raftnet/README.md"
 # Words that readers search for, and the page that has a section about each.
 TERMS = {
-    "retry": "queues/basics",
-    "timeout": "reference/python",
+    "retry": "queues/retries",
+    "timeout": "connecting",
     "in flight": "queues/basics",
-    "at least once": "queues/basics",
+    "at least once": "concepts",
     "idempotent": "queues/basics",
-    "lock": "queues/keys",
-    "transaction": "queues/keys",
+    "lock": "queues/locks",
+    "transaction": "queues/transactions",
     "quorum": "operating/install",
     "tls": "operating/security",
-    "backup": "operating/install",
+    "backup": "operating/backup",
 }
+# The names in the source that are no pages of ours.
+OTHER_FILES = ("README.md", "report.md", "docs/server.md")
 
 
 def read(path: str, root: str = ROOT) -> str:
@@ -67,9 +71,11 @@ def faults(path: str, text: str, root: str = ROOT) -> list[str]:
     return found
 
 
-def cited(text: str, pages: str) -> list[tuple[str, str]]:
-    """(page, heading) of the manual that a source file or scenario cites: `design.md, HEADING`."""
-    return re.findall(rf"({pages})\.md, ([A-Z][\w ,]*\w)", re.sub(r"\s*\n[# ]*", " ", text))
+def cited(text: str) -> list[tuple[str, str]]:
+    """Return the pages that a source file or scenario cites, each with its heading or with "".
+    A citation is `tasks/basics.md` or `design.md, HEADING`."""
+    one_line = re.sub(r"\s*\n[# ]*", " ", text)
+    return re.findall(r"(?<![\w/{}*])(\w[\w/-]*\.md)\b(?:, ([A-Z][\w ,]*\w))?", one_line)
 
 
 class DocumentsTest(unittest.TestCase):
@@ -79,33 +85,38 @@ class DocumentsTest(unittest.TestCase):
         found = [fault for path in paths(".md") for fault in faults(path, read(path))]
         self.assertEqual(found, [])
 
-    def test_cited_headings_are_there(self):
-        known = {
-            os.path.basename(path).removesuffix(".md"): headings(read(path))
-            for path in paths(".md")
-            if path.startswith(MANUAL)
-        }
-        known["protocol"] = headings(read("protocol.md"))
+    def test_cited_pages_and_headings_are_there(self):
+        pages = {f"/{path}": headings(read(path)) for path in paths(".md")}
         citations = {
-            (path, *citation)
-            for path in paths(".py", ".txt")
+            (path, name, heading)
+            for path in paths(".py", ".txt", ".js", ".yaml")
             if "architecture" not in path
-            for citation in cited(read(path), "|".join(known))
+            for name, heading in cited(read(path))
+            if not name.endswith(OTHER_FILES)
         }
-        self.assertGreater(len({page for _, page, _ in citations}), 2)
-        self.assertEqual([each for each in citations if each[2] not in known[each[1]]], [])
+        self.assertGreater(len(citations), 100)
+        wrong = []
+        for path, name, heading in sorted(citations):
+            meant = [page for page in pages if page.endswith(f"/{name}")]
+            if len(meant) != 1:
+                wrong.append(f"{path}: {name} names {len(meant)} pages")
+            elif heading and heading not in pages[meant[0]]:
+                wrong.append(f"{path}: {name} has no heading {heading}")
+        self.assertEqual(wrong, [], "\n" + "\n".join(wrong))
+
+    def test_messages_name_pages_and_headings_that_are_there(self):
+        source = "".join(read(path) for path in paths(".py") if path.startswith("raftnet"))
+        named = re.findall(r"""(?:See "([^"]+)"[^{]*{)?page_path\(["'](.+?)["']\)""", source)
+        self.assertGreater(len([heading for heading, _ in named if heading]), 2)
+        for heading, page in named:
+            with self.subTest(page):
+                self.assertIn(heading, ["", *headings(read(page_path(page)))])
 
     def test_usual_terms_lead_to_a_section(self):
         for term, page in TERMS.items():
             with self.subTest(term):
                 titles = " | ".join(headings(read(f"{MANUAL}/{page}.md")))
                 self.assertRegex(titles.lower(), rf"\b{term}")
-                row = next(
-                    line
-                    for line in read("README.md").splitlines()
-                    if line.startswith("|") and f"{MANUAL}/{page}.md)" in line
-                )
-                self.assertRegex(row.lower(), rf"\b{term}")
 
     def test_troubleshooting_quotes_real_messages(self):
         literals = "\n".join(
@@ -115,7 +126,7 @@ class DocumentsTest(unittest.TestCase):
             for node in ast.walk(ast.parse(read(path)))
             if isinstance(node, ast.Constant) and isinstance(node.value, str)
         )
-        table = read(f"{MANUAL}/operating/install.md").partition("## Troubleshooting\n")[2]
+        table = read(f"{MANUAL}/troubleshooting/messages.md")
         quoted = {
             part.strip()
             for cell in re.findall(r"(?m)^\| (`[^|]+)\|", table)
@@ -150,8 +161,8 @@ class DocumentsTest(unittest.TestCase):
     def test_the_rules_find_what_they_are_for(self):
         self.assertEqual(len(faults("a.md", "# A b\n[x](nothing.md) [y](#a-c) [z](#a-b)")), 2)
         self.assertEqual(
-            cited("(Raft 7; design.md, One turn\n# of the loop)", "design|keys"),
-            [("design", "One turn of the loop")],
+            cited("(Raft 7; design.md, One turn\n# of the loop) and tasks/basics.md."),
+            [("design.md", "One turn of the loop"), ("tasks/basics.md", "")],
         )
 
 

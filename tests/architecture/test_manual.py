@@ -13,16 +13,19 @@ ALL_PAGES = sorted(glob.glob(f"{MANUAL}/**/*.md", root_dir=ROOT, recursive=True)
 PAGES = [page for page in ALL_PAGES if "/internals/" not in page]
 DEMONSTRATION, SPEED = f"{MANUAL}/exploring/demonstration.md", f"{MANUAL}/operating/speed.md"
 GUIDES = [page for page in PAGES if page not in (DEMONSTRATION, SPEED)]
-# The text of a link in README's table, and words of the answer in the section that it leads to.
+# The text of a link in README's table, and words of an answer that readers expect on that page.
 QUESTIONS = {
-    "How do I test a task?": "app.testing()",
-    "Which attempt is this?": "current().attempt",
-    "Why is my job not running?": "no worker serves this queue",
-    "What happens when memory is full?": "the error FULL",
-    "deploy": "systemctl enable",
+    "testing": "app.testing()",
+    "**Tasks and retries**": "current().attempt",
+    "**Send and receive**": "consume(",
+    "connecting and timeouts": "RAFTNET_URL",
+    "deploying": "--grace",
+    "A job fails or does not run": "no worker serves this queue",
+    "memory and disk": "FULL",
+    "**Install**": "systemctl enable",
     "upgrade": "raftnet ready",
     "back up": "raftnet backup",
-    "What do I do when a shard is lost?": "--accept-loss",
+    "lost nodes or disks": "--accept-loss",
 }
 
 
@@ -35,7 +38,7 @@ def sections(page):
 def places(pattern, pages):
     """Return the sections of these pages that match."""
     return {
-        (os.path.basename(page), heading)
+        (page.removeprefix(f"{MANUAL}/"), heading)
         for page in pages
         for heading, text in sections(page).items()
         if re.search(pattern, text)
@@ -53,8 +56,7 @@ class ManualTest(unittest.TestCase):
         links = dict(re.findall(r"\[([^]]+)\]\(([^)]+)\)", sections("README.md")["manual"]))
         for question, answer in QUESTIONS.items():
             with self.subTest(question):
-                page, _, heading = links[question].partition("#")
-                self.assertIn(answer, sections(page)[heading])
+                self.assertIn(answer, read(links[question]))
 
     def test_commands_work_in_an_installation(self):
         pages = [
@@ -88,7 +90,7 @@ class ManualTest(unittest.TestCase):
     def test_state_versions_are_only_under_upgrade(self):
         self.assertEqual(
             places(r"(?i)state[\s_]version|of\sthe\sreplicated\sstate", ["README.md", *PAGES]),
-            {("upgrade.md", "state-versions"), ("upgrade.md", "older-releases")},
+            {("operating/upgrade.md", heading) for heading in ("state-versions", "older-releases")},
         )
 
     def test_no_table_cell_holds_a_paragraph(self):

@@ -29,6 +29,8 @@ THIRD_PARTY = (
     "httpx",
     "PIL",
     "project",
+    "pydantic",
+    "pytest",
     "shop",
     "sqlalchemy",
 )
