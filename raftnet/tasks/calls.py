@@ -1,4 +1,4 @@
-"""Call: a task with arguments and options, and its message (tasks/basics.md)."""
+"""Call: a task with arguments and options, and its message (reference/task-messages.md)."""
 
 import itertools
 import json

@@ -1,4 +1,4 @@
-"""Every key that raftnet itself writes. docs/queues/keys.md has the same table for users.
+"""Every key that raftnet itself writes. reference/reserved-keys.md lists them for users.
 
 A reserved key is `OWNER/FOLDER/NAME`, such as `mail/jobs/7`. The owner is a queue or an app, so
 that tokens and shards treat the key like its owner. `kv delete --prefix` protects keys according to

@@ -1,5 +1,5 @@
-"""wire/reservedkeys.py is the only source file that spells a reserved key, and queues/keys.md has
-the same table."""
+"""wire/reservedkeys.py is the only source file that spells a reserved key, and the examples in
+reference/reserved-keys.md match its patterns."""
 
 import ast
 import re
@@ -33,10 +33,9 @@ SPELLING = re.compile(rf"(?:%[bs])?(?:{ANY_FOLDER})(?:%\w+)?")
 
 def examples_of_manual():
     """Return an example for each row of the manual's table, with the row's last column."""
-    manual = (PACKAGE / "docs/queues/keys.md").read_text("utf-8")
-    section = manual.partition("## Reserved keys")[2].partition("\n## ")[0]
+    manual = (PACKAGE / "docs/reference/reserved-keys.md").read_text("utf-8")
     examples = {}
-    for key, word in re.findall(r"(?m)^\| `(.+?)` \| .+ \| (.+) \|$", section):
+    for key, word in re.findall(r"(?m)^\| `(.+?)` \| .+ \| (.+) \|$", manual):
         for placeholder, example in EXAMPLES.items():
             key = key.replace(placeholder, example)
         examples[key] = word

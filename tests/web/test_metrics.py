@@ -19,7 +19,7 @@ from tests.thorough import runs
 from tests.web import exposition
 from tools.processes import ROOT
 
-MANUAL = Path(ROOT, "raftnet/docs/operating/monitoring.md")
+ALERTS = Path(ROOT, "raftnet/docs/operating/alerts.yaml")
 
 
 def told_by(address: str, leader_changes: int = 1, counted_after: int = 0) -> Statistics:
@@ -208,19 +208,7 @@ class JobsTest(unittest.TestCase):
 
 
 class ManualTest(unittest.TestCase):
-    """monitoring.md says what is so."""
-
-    def test_its_table_has_each_metric(self) -> None:
-        rows = re.findall(
-            r"^\| `([a-z_]+)` \| (.*?) \| (.*?) \|$", MANUAL.read_text("utf-8"), re.MULTILINE
-        )
-        self.assertEqual(
-            rows,
-            [
-                (metric.name, _kind_text(metric.kind, metric.labels), metric.text.removesuffix("."))
-                for metric in METRICS
-            ],
-        )
+    """The alerts and the samples agree with the table of metrics."""
 
     def test_its_alerts_name_metrics(self) -> None:
         names = {
@@ -228,9 +216,7 @@ class ManualTest(unittest.TestCase):
             for metric in METRICS
             for end in (("_bucket", "_sum", "_count") if metric.kind == "histogram" else ("",))
         }
-        used = re.findall(
-            r"\b(?:raftnet|process)_[a-z_]+\b", MANUAL.read_text("utf-8").partition("## Alerts")[2]
-        )
+        used = re.findall(r"\b(?:raftnet|process)_[a-z_]+\b", ALERTS.read_text("utf-8"))
         self.assertGreater(len(used), 8)
         self.assertEqual(set(used) - names, set())
 
@@ -244,13 +230,6 @@ class ManualTest(unittest.TestCase):
                 self.assertEqual([name for name, _ in labels], list(metric.labels))
                 for name, value in labels:
                     self.assertIn(value, metric.labels[name] or (value,))
-
-
-def _kind_text(kind: str, labels: dict[str, tuple[str, ...]]) -> str:
-    described = [
-        f"{name} ({', '.join(values)})" if values else name for name, values in labels.items()
-    ]
-    return f"{kind}: {', '.join(described)}" if described else kind
 
 
 if __name__ == "__main__":

@@ -44,7 +44,7 @@ class AsyncQueue:
     Await the async methods, and use `async for` with those that return an AsyncIterator. They share
     their documentation with Queue, so add `await` to its examples. A leased message is an
     AsyncLeasedMessage, whose methods are awaited too. To *settle* it is to ack, nack or reject it.
-    help(AsyncClient) describes the errors and common arguments, and queues/basics.md the settings.
+    help(AsyncClient) describes the errors and common arguments, and options.md the settings.
 
     A dequeue or lease that is cancelled ends at once, although the cluster may already have handed
     it a message. If the same call is repeated within 0.2 s, it gets that message. Otherwise the

@@ -1,5 +1,5 @@
 """Converts the library's exceptions to HTTP error responses (see Errors in
-raftnet/docs/queues/http.md).
+raftnet/docs/reference/routes.md).
 
 A *Problem* is an error response with a problem+json body. Its keyword arguments (`members`) become
 further fields of that body. RETRY is the header Retry-After.

@@ -2,8 +2,7 @@
 
 The names follow prometheus.io/docs/practices/naming: units are base units, counters end in _total,
 and no label has an unbounded set of values, such as ids, clients or keys. A value that a node does
-not report has no sample. The manual has the same table (monitoring.md, Metrics), and a test
-compares them.
+not report has no sample. tools/reference.py writes this table into the manual.
 
 A *sample* is a pair of labels and a value. `pairs` formats labels as `a="1",b="2"`. In the
 functions that define a metric, `kind` is its Prometheus type and `text` its help text.

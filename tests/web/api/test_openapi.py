@@ -1,15 +1,14 @@
 """/openapi.json and the tables of the manual. Whether the former is true: .ci/openapi/check.py."""
 
 import json
-import os
 import unittest
 from collections.abc import Iterator
 from typing import Any
 
-from raftnet.web.api import manual, openapi
+from raftnet.web.api import openapi
 from raftnet.web.api.routes import Parameter, Route
 from raftnet.web.api.table import ROUTES
-from tools.processes import ROOT
+from tools.lookup.routes import row
 
 
 def references(value: Any) -> Iterator[str]:
@@ -55,14 +54,6 @@ class DocumentTest(unittest.TestCase):
         }
         self.assertEqual(marked, {"lines", "peek", "raw", "running"})
 
-    def test_the_manual_has_the_same_table(self) -> None:
-        with open(os.path.join(ROOT, "raftnet/docs/queues/http.md"), encoding="utf-8") as file:
-            page = file.read()
-        self.assertTrue(
-            page.endswith("\n\n" + manual.table(ROUTES)),
-            "python3 -m raftnet.web.api.manual prints the end of http.md",
-        )
-
     def test_a_table(self) -> None:
         async def answer(_: object) -> None: ...
 
@@ -79,10 +70,10 @@ class DocumentTest(unittest.TestCase):
             for method in ("GET", "PUT")
         ]
         self.assertEqual(
-            manual.table(routes).splitlines()[2:],
+            [row(route) for route in routes],
             [
-                "| `GET /a/KEY` | does | `wait`, `If-Match` |",
-                "| `PUT /a/KEY` | does | `wait`, `If-Match` |",
+                ("`GET /a/KEY`", "does", "`wait`, `If-Match`"),
+                ("`PUT /a/KEY`", "does", "`wait`, `If-Match`"),
             ],
         )
 
