@@ -1,5 +1,5 @@
 """Real nodes with each kind of damage in each file. The test follows the advice that they print,
-and expects what the table "Disk failures" in operations.md says.
+and expects what the table "Disk failures" in recovery.md says.
 
     python3 -m unittest tests.damage.long_table.Part        a ninth of the cases
     python3 -m unittest tests.damage.long_table             all 144
