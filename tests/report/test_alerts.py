@@ -19,8 +19,8 @@ from raftnet.wire.text.limits import DISK, NEAR_PERCENT
 from tests.report.test_why import Play
 from tools.processes import ROOT
 
-MANUAL = Path(ROOT, "raftnet/docs/operating/monitoring.md").read_text("utf-8")
-RULES = dict(re.findall(r"(?m)^ +- alert: Raftnet(\w+)\n((?: {8}.*\n)+)", MANUAL))
+ALERTS = Path(ROOT, "raftnet/docs/operating/alerts.yaml").read_text("utf-8")
+RULES = dict(re.findall(r"(?m)^ +- alert: Raftnet(\w+)\n((?: {8}.*\n)+)", ALERTS))
 
 # The findings that are always `wrong`, by alert.
 PROBLEMS = {
@@ -76,7 +76,10 @@ def report_of(look):
 
 class AlertsTest(unittest.TestCase):
     def test_each_alert_has_a_finding_or_a_reason(self):
-        self.assertEqual(len(RULES), MANUAL.count("- alert:"))
+        self.assertEqual(len(RULES), ALERTS.count("- alert:"))
+        page = Path(ROOT, "raftnet/docs/operating/monitoring.md").read_text("utf-8")
+        self.assertIn(f"has {len(RULES)} rules", page)
+        self.assertEqual([name for name in RULES if f"`{name}`" not in page], [])
         with_finding = {*PROBLEMS, *NODE_NOTES, *QUEUE_NOTES}
         self.assertCountEqual([*with_finding, *WITHOUT_FINDING], RULES)
 

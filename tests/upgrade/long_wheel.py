@@ -69,6 +69,12 @@ class WheelTest(unittest.TestCase):
             [each for page in pages for each in faults(page, read(page, root), root)], []
         )
 
+    def test_the_wheel_has_every_file_of_the_manual(self):
+        manual = [name for name in self.tracked if name.startswith("raftnet/docs/")]
+        self.assertGreater(len(manual), 60)
+        unpacked = self.folder / "unpacked"
+        self.assertEqual([name for name in manual if not (unpacked / name).is_file()], [])
+
     def test_an_editor_completes_an_app_and_a_client(self):
         jedi = importlib.import_module("jedi")
         jedi.settings.cache_directory = str(self.folder / "cache")

@@ -1,4 +1,4 @@
-"""The alert rules of monitoring.md, evaluated by Prometheus's own promtool.
+"""The rules of alerts.yaml and monitoring.md's configuration, evaluated by Prometheus's own promtool.
 
 `python3 -m unittest tests.web.long_alerts`, with promtool on the PATH; .ci/run does that.
 """
@@ -13,10 +13,9 @@ from pathlib import Path
 from tests.web.page.whole import Whole
 from tools.processes import ROOT, wait_until
 
-CONFIG, RULES = re.findall(
-    r"(?ms)^```yaml\n(.*?)^```$",
-    Path(ROOT, "raftnet/docs/operating/monitoring.md").read_text("utf-8"),
-)
+FOLDER = Path(ROOT, "raftnet/docs/operating")
+(CONFIG,) = re.findall(r"(?ms)^```yaml\n(.*?)^```$", (FOLDER / "monitoring.md").read_text("utf-8"))
+RULES = (FOLDER / "alerts.yaml").read_text("utf-8")
 DEAD = 'raftnet_queue_dead_lettered_total{queue="q",reason="ttl"}'
 SYNCS = 'raftnet_disk_sync_duration_seconds_bucket{node="a",le="%s"}'
 
