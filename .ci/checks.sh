@@ -7,7 +7,7 @@
 # times, the end of each failure, a list of all failures, and `N passed, N failed`.
 
 LIMIT_S=1800            # a guard against a check that hangs
-NEWEST_PYTHON=3.15
+OLDEST_PYTHON=3.14      # as in pyproject.toml
 slots=1
 started=0
 idle_queue=()           # the arguments of `when_idle` for checks that have not started, quoted
@@ -202,16 +202,6 @@ unpack_debian() {
     for package in *.deb; do dpkg --extract "$package" . || return; done
 }
 
-# Make `python3` the system's, if that is Python 3.11. Distributions optimize their build, and pyenv
-# does not. conda-forge's build will not do: it lacks os.RWF_DSYNC, so nodes would sync differently.
-prefer_system_python() {
-    if [[ $(/usr/bin/python3 -V 2>/dev/null) == "Python 3.11."* ]]; then
-        mkdir -p "$work/bin" && ln -sf /usr/bin/python3 "$work/bin"
-        PATH=$work/bin:$PATH
-    fi
-    echo "== $(python3 -VV)"
-}
-
 # Print the path of a Python of that VERSION: from PATH or pyenv, or else installed by micromamba.
 find_python() {
     local python
@@ -232,9 +222,7 @@ install_python() {
         apt-get update && apt-get install --yes python3-venv &&     # Debian packages it separately
             python3 -m venv "$directory" || return
     fi
-    # Python 3.11 comes with a pip that has no --group.
-    "$directory/bin/pip" install --quiet --no-compile pip==26.3.1 &&
-        "$directory/bin/pip" install --quiet --no-compile "$@"
+    "$directory/bin/pip" install --quiet --no-compile "$@"
 }
 
 export -f at_lowest_priority install_debian install_postgres unpack_debian install_python

@@ -2,7 +2,7 @@
 
     python3 .ci/unittest_on_loop.py uvloop|eager ARGUMENT...
 
-`eager` is asyncio's own loop with its eager task factory, and needs Python 3.12.
+`eager` is asyncio's own loop with its eager task factory.
 """
 
 import asyncio

@@ -14,9 +14,9 @@ import os.path as _path
 import sys as _sys
 
 # Every program imports this file first, so it must stay valid syntax for any Python.
-if _sys.version_info < (3, 11):
-    _TOO_OLD = ImportError("raftnet needs Python 3.11 or newer, but %s is Python %d.%d: use a "
-                           "newer one, such as python3.11"
+if _sys.version_info < (3, 14):
+    _TOO_OLD = ImportError("raftnet needs Python 3.14 or newer, but %s is Python %d.%d: use a "
+                           "newer one, such as python3.15"
                            % ((_sys.executable,) + _sys.version_info[:2]))
 
     def _report(kind, error, traceback, too_old=_TOO_OLD, previous=_sys.excepthook, sys=_sys):

@@ -178,7 +178,7 @@ class Running(unittest.TestCase):
             with (
                 mock.patch.dict(os.environ, given, clear=True),
                 mock.patch.object(watchdog, "open", side_effect=FileNotFoundError, create=True),
-                mock.patch.object(watchdog, "sys", version_info=(3, 11)) as system,
+                mock.patch.object(watchdog, "sys", version_info=(3, 14)) as system,
             ):
                 system.flags.utf8_mode = utf8_mode
                 self.assertEqual(

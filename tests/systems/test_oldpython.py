@@ -22,7 +22,7 @@ import runpy, sys
 class Finder:
     def find_spec(name, *_):
         if name == "raftnet":
-            sys.version_info = (3, 10, 12, "final", 0)
+            sys.version_info = (3, 13, 5, "final", 0)
 sys.meta_path.insert(0, Finder)
 sys.argv.append("--help")
 """
@@ -55,7 +55,7 @@ class OldPython(unittest.TestCase):
             with self.subTest(code):
                 done = run(code)
                 self.assertEqual(done.returncode, 1)
-                self.assertRegex(done.stderr, r"\Araftnet needs Python 3\.11 .* 3\.10: .*\n\Z")
+                self.assertRegex(done.stderr, r"\Araftnet needs Python 3\.14 .* 3\.13: .*\n\Z")
 
     def test_a_program_can_catch_the_error_and_keeps_its_tracebacks(self):
         done = run("try: import raftnet\nexcept ImportError: print('caught')\n1 / 0")
