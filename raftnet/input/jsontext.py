@@ -157,9 +157,7 @@ def _hint(error: json.JSONDecodeError) -> str:
     if error.msg.startswith("Extra data"):
         return "put all items in one list: [..., ...]"
     character = error.doc[error.pos : error.pos + 1]
-    # For a trailing comma, Python 3.13 points at the comma, and older versions at the bracket.
-    has_comma = character == "," or error.doc[: error.pos].rstrip().endswith(",")
     following = error.doc[error.pos :].lstrip(", \t\r\n")[:1]
-    if has_comma and following in ("]", "}"):
+    if character == "," and following in ("]", "}"):
         return f"remove the comma before {following}"
     return _HINTS.get(character, "")

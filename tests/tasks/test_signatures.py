@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import sys
 import time
 import unittest
 from collections.abc import Awaitable
@@ -86,7 +85,6 @@ class SignatureTest(unittest.TestCase):
         names["Later"] = Decimal
         self.assertEqual(signature.decode_arguments([str(ID), ["1"]], {}), ([ID, [Decimal(1)]], {}))
 
-    @unittest.skipIf(sys.version_info < (3, 14), "needs deferred annotations")
     def test_deferred_annotations(self):
         names = defined(
             "import dataclasses\n@dataclasses.dataclass\n"

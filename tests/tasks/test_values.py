@@ -7,7 +7,6 @@ import http
 import ipaddress
 import os
 import random
-import sys
 import types
 import typing
 import unittest
@@ -264,7 +263,6 @@ class RoundTripTest(unittest.TestCase):
         encode(value, annotation, WHAT)
         self.assertEqual(Right.created - before, 4)
 
-    @unittest.skipIf(sys.version_info < (3, 12), "needs the type statement")
     def test_type_statements(self):
         names = {"UUID": UUID}
         exec("type Tree[T] = T | list[Tree[T]]\ntype Ids = Tree[UUID]", names)  # noqa: S102

@@ -4,6 +4,7 @@ A *record* is a dataclass, a NamedTuple or a TypedDict. Functions that take a li
 add a text to it for each annotation that cannot be evaluated.
 """
 
+import annotationlib
 import inspect
 import sys
 import typing
@@ -11,17 +12,13 @@ from collections import abc
 from types import SimpleNamespace
 from typing import Any
 
-# Python 3.14 evaluates annotations when they are requested. With annotationlib.Format.FORWARDREF,
-# an undefined name in one annotation does not hide the other annotations.
-_HAS_LAZY_ANNOTATIONS = sys.version_info >= (3, 14)
-_FORWARDREF_FORMAT = 3
+# In this format, an undefined name in one annotation does not hide the other annotations.
+_FORMAT = annotationlib.Format.FORWARDREF
 
 
 def signature_of(function: Any, **options: Any) -> inspect.Signature:
     """Return `inspect.signature(function)`, even if an annotation has an undefined name."""
-    if _HAS_LAZY_ANNOTATIONS:
-        options["annotation_format"] = _FORWARDREF_FORMAT
-    return inspect.signature(function, **options)
+    return inspect.signature(function, annotation_format=_FORMAT, **options)
 
 
 def resolve(
@@ -107,10 +104,7 @@ def specialized_hints(kind: type) -> dict[str, Any]:
 
 def _own_annotations(kind: type) -> dict[str, Any]:
     """Return the annotations in the class's own body. Strings are not evaluated."""
-    options: dict[str, Any] = {}
-    if _HAS_LAZY_ANNOTATIONS:
-        options["format"] = _FORWARDREF_FORMAT
-    return inspect.get_annotations(kind, **options)
+    return annotationlib.get_annotations(kind, format=_FORMAT)
 
 
 def substitute(annotation: Any, generic: Any, args: tuple[Any, ...]) -> Any:

@@ -238,7 +238,8 @@ def _read_foreign_base64(data: str) -> bytes:
     """Read base64 that may be wrapped into lines, unpadded or URL-safe."""
     text = data.replace("\r", "").replace("\n", "")
     padding = "=" * (-len(text) % 4)
-    value = base64.b64decode(text + padding, altchars=b"-_", validate=True)
+    standard = text.replace("-", "+").replace("_", "/")
+    value = base64.b64decode(standard + padding, validate=True)
     # The decoder also accepts texts that no encoder writes, so check by encoding the value again.
     unpadded = text.rstrip("=").encode()
     for altchars in (b"+/", b"-_"):

@@ -354,7 +354,7 @@ def result_annotation(function: Any) -> Any:
     # that returns None or a class. A decorator would have set an attribute such as __wrapped__.
     is_undecorated = type(function) is FunctionType and not vars(function)
     if is_undecorated:
-        with contextlib.suppress(Exception):  # since Python 3.14, this evaluates annotations
+        with contextlib.suppress(Exception):  # this evaluates annotations
             annotation = function.__annotations__.get("return", Any)
             if annotation is None:
                 return NoneType
@@ -367,7 +367,7 @@ def result_annotation(function: Any) -> Any:
         return inner
     try:
         annotation = _resolve(inner, hints.signature_of(inner).return_annotation)
-    except (TypeError, ValueError):  # a builtin without a signature
+    except TypeError, ValueError:  # a builtin without a signature
         return Any
     if annotation is typing.Self and inspect.ismethod(inner):
         if isinstance(inner.__self__, type):  # a class method

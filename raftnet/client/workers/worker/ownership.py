@@ -30,7 +30,7 @@ class Job:
         self.futures: set[asyncio.Future[Any] | Future[Any]] = set()  # unfinished tasks and calls
         self.has_started_process = False
 
-    def add(self, future: "asyncio.Future[Any] | Future[Any]") -> None:
+    def add(self, future: asyncio.Future[Any] | Future[Any]) -> None:
         """Count a task or an executor call as this job's until it is done."""
         self.futures.add(future)
         future.add_done_callback(self.futures.discard)
@@ -59,8 +59,8 @@ _thread_owners = weakref.WeakKeyDictionary[threading.Thread, Job]()
 def start_tracking() -> None:
     """From now on, record the threads and processes that jobs start.
 
-    Processes are seen by an audit hook. Threads need a wrapper, because Python 3.11 has no audit
-    event for them.
+    Processes are seen by an audit hook. Threads need a wrapper, because their audit event comes
+    before the thread exists.
     """
     original_start = threading.Thread.start
 

@@ -4,9 +4,8 @@ A *branch* is an asyncio task of the run: the *root*, which awaits the user's fu
 that a branch has created. A branch is in a *blocked call* while the scheduler holds its step or
 wait. It *leaves* when the exception Leaving, or a cancellation, ends it so that the job can wait.
 
-A task factory on the loop notes each asyncio task that the run creates, because Python 3.11 cannot
-tell a task's context. scheduler.py decides when the branches continue or leave. For that decision,
-it asks this module two things:
+A task factory on the loop notes each asyncio task that the run creates. scheduler.py decides when
+the branches continue or leave. For that decision, it asks this module two things:
 
 - Have the branches *settled*? When one branch ends, fails or is resumed, the others need a few
   iterations of the event loop to react.
@@ -42,7 +41,7 @@ _QUIET_ITERATIONS = 3
 _SETTLE_ITERATIONS_MAX = 100
 
 # The branches of the calling run. A new asyncio task inherits the value from its creator.
-current_branches: contextvars.ContextVar["Branches | None"] = contextvars.ContextVar(
+current_branches: contextvars.ContextVar[Branches | None] = contextvars.ContextVar(
     "raftnet branches", default=None
 )
 
@@ -173,7 +172,7 @@ class Branches:
         seen = set(to_visit)
         while to_visit:
             task = to_visit.pop()
-            futures = awaited_by(task, self._live).futures
+            futures = awaited_by(task).futures
             if not futures:  # the task is ready to run, or awaits something unknown
                 return task
             for future in futures:
@@ -195,7 +194,7 @@ class Branches:
         """
         # What each of the other branches is waiting for.
         awaits_of = {
-            task: awaited_by(task, self._live)
+            task: awaited_by(task)
             for task in self._live
             if task not in already_leaving and not task.done()
         }

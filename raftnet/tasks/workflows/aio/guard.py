@@ -135,12 +135,6 @@ class Guard:
                 self._postponed[step] = task
                 return True
 
-        # A cancelled `wait_for` passes the cancellation on to its inner task, and waits for that
-        # task without a timeout. The timeout must still interrupt a step in the inner task.
-        deadline = introspection.deadline_of_wait_for(task)
-        if deadline is not None:
-            timer = self._loop.call_at(deadline, self._deliver_postponed_below, task)
-            self._timers.append(timer)
         return type(task).cancel(task, msg)
 
     def _end_grace(self, task: Task) -> None:

@@ -6,7 +6,6 @@ something unknown, which delays the suspension of its job by a few seconds.
 """
 
 import asyncio
-import inspect
 import sys
 from collections.abc import Iterable
 from types import FrameType
@@ -27,9 +26,9 @@ class Awaited(NamedTuple):
     outer: Future | None = None
 
 
-def awaited_by(task: Task, candidates: Iterable[Task]) -> Awaited:
+def awaited_by(task: Task) -> Awaited:
     """Return what a task waits for, looking through gather, wait, wait_for, as_completed and
-    TaskGroup. `candidates` are all tasks that it could be waiting for."""
+    TaskGroup."""
     future = getattr(task, "_fut_waiter", None)
     if future is None or future.done():
         return Awaited([])
@@ -49,27 +48,10 @@ def awaited_by(task: Task, candidates: Iterable[Task]) -> Awaited:
             continue
         if function == "_wait":  # asyncio.wait
             return Awaited(_unfinished(frame.f_locals.get("fs", ())), outer=future)
-        if function == "wait_for" and frame.f_locals.get("waiter") is future:  # Python 3.11
-            return Awaited(_unfinished([frame.f_locals["fut"]]), outer=future)
         if function == "_wait_for_one":  # asyncio.as_completed
-            return Awaited(_unfinished(_futures_of_as_completed(frame, candidates)), outer=future)
+            remaining = getattr(frame.f_locals.get("self"), "_todo", ())
+            return Awaited(_unfinished(remaining), outer=future)
     return Awaited([future])
-
-
-def _futures_of_as_completed(frame: FrameType, candidates: Iterable[Task]) -> Iterable[Future]:
-    """Return the remaining futures of the `as_completed` whose `_wait_for_one` has this frame."""
-    if "self" in frame.f_locals:  # since Python 3.13
-        return getattr(frame.f_locals["self"], "_todo", ())
-
-    # In older versions, the frame has only the queue `done`. The set `todo` is in the closure of
-    # the done callback that `as_completed` adds to each of its tasks, together with that queue.
-    for task in candidates:
-        for callback, _context in getattr(task, "_callbacks", None) or ():
-            if getattr(callback, "__qualname__", "") == "as_completed.<locals>._on_completion":
-                closure = inspect.getclosurevars(callback).nonlocals
-                if closure.get("done") is frame.f_locals.get("done"):
-                    return closure.get("todo", ())
-    return ()
 
 
 def _unfinished(futures: Iterable[Any]) -> list[Future]:
@@ -92,18 +74,6 @@ def is_main(task: Task) -> bool:
         if "run_until_complete" in getattr(callback, "__qualname__", ""):
             return True
     return False
-
-
-def deadline_of_wait_for(task: Task) -> float | None:
-    """Return the loop time at which the task's `wait_for` expires, or None if the task is not
-    directly in a `wait_for`. Only the `wait_for` of Python 3.11 has such a timer of its own."""
-    frames = _frames(task)
-    if not frames:
-        return None
-    innermost = frames[-1]
-    if innermost.f_code is asyncio.wait_for.__code__ and "timeout_handle" in innermost.f_locals:
-        return innermost.f_locals["timeout_handle"].when()
-    return None
 
 
 def place_of(task: Task) -> str:
