@@ -50,10 +50,10 @@ class Attempts:
 
         pool.on_apply = apply_and_observe
 
-    def note_started(self, attempt: "_Attempt") -> None:
+    def note_started(self, attempt: _Attempt) -> None:
         self._running[id(attempt)] = attempt
 
-    def note_stopped(self, attempt: "_Attempt") -> None:
+    def note_stopped(self, attempt: _Attempt) -> None:
         self._running.pop(id(attempt), None)
 
     def add_ended(self, ended: EndedAttempt) -> None:

@@ -58,7 +58,7 @@ class Bindings:
         for key, _version, value in self._client.kv_list(self._key_prefix(exchange)):
             try:
                 yield Binding(**json.loads(value))
-            except (TypeError, ValueError):
+            except TypeError, ValueError:
                 failures.warn("read a binding", f"delete the invalid key {key!r}")
 
     def add(self, binding: Binding) -> None:

@@ -71,7 +71,7 @@ def delay_s(headers: dict[str, Any]) -> float:
         return 0.0
     try:
         eta = datetime.fromisoformat(eta_text)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return 0.0  # the worker reports an invalid ETA
     if eta.tzinfo is None:
         eta = eta.replace(tzinfo=UTC)  # as a worker reads it

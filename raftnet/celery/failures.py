@@ -4,7 +4,6 @@ import contextlib
 import logging
 import time
 from collections.abc import Callable, Iterator
-from typing import TypeVar
 
 import celery
 from kombu.exceptions import OperationalError
@@ -12,8 +11,6 @@ from kombu.exceptions import OperationalError
 from raftnet.celery import softlimit, workerprocess
 from raftnet.client import ErrorCode, NoAnswerError, RaftnetError, RefusedError
 from raftnet.client.calls.retrying import may_heal
-
-Result = TypeVar("Result")
 
 RETRY_PAUSE_S = 0.5
 _WARNING_INTERVAL_S = 10.0
@@ -47,7 +44,9 @@ def explained(activity: str) -> Iterator[None]:
         raise OperationalError(text) from error
 
 
-def send(activity: str, request: Callable[[], Result], wait_for_room: bool = False) -> Result:
+def send[Result](
+    activity: str, request: Callable[[], Result], wait_for_room: bool = False
+) -> Result:
     """Send an idempotent request. A worker repeats it while the cluster is unavailable.
 
     With `wait_for_room`, a worker also repeats it while the cluster is full. That is for the

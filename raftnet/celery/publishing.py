@@ -99,7 +99,7 @@ def enqueue(
 def _priority(cluster: Cluster, celery_priority: int | str | None) -> int:
     try:
         priority = min(max(int(celery_priority or 0), 0), _PRIORITY_MAX)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         priority = 0  # as kombu's other transports do
     if cluster.has_redis_priorities:
         return _PRIORITY_MAX - priority

@@ -58,7 +58,7 @@ def _read_batch(client: Client, keys: list[bytes]) -> list[bytes | None]:
 
 def follow(
     client: Client, keys: list[bytes], prefix: bytes, deadline: float
-) -> Generator[Update | None, None, None]:
+) -> Generator[Update | None]:
     """Yield the keys that exist, and then each change, until the deadline by time.monotonic.
 
     None is yielded every TICK_S. An outage only delays the updates, and may repeat some. All keys

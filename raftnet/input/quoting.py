@@ -24,5 +24,5 @@ def shown(value: object) -> str:
     """Return the start of a user's value for an error, without control characters."""
     try:
         return shortened(repr(value))
-    except (ValueError, RecursionError):  # too many digits, or nested too deeply
+    except ValueError, RecursionError:  # too many digits, or nested too deeply
         return f"a very large {type(value).__name__}"

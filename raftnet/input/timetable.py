@@ -65,7 +65,7 @@ class Cron(NamedTuple):
     real_time: bool  # the hour field starts with *, so clock changes get no special care
 
 
-def checked_rule(every_s: float | None, cron: str | None, zone: "Zone | None") -> tuple[str, str]:
+def checked_rule(every_s: float | None, cron: str | None, zone: Zone | None) -> tuple[str, str]:
     """Validate a user's interval or cron rule and time zone. Return the rule and zone to store."""
     if (every_s is None) == (cron is None):
         raise MalformedError(
@@ -99,7 +99,7 @@ def parse_rule(rule: str) -> int | Cron:
     return _parse_cron(rule)
 
 
-def load_zone(name: str) -> "tzinfo | None":
+def load_zone(name: str) -> tzinfo | None:
     """Return the time zone from this machine's files, or None. UTC needs no file."""
     if name == UTC:
         import datetime

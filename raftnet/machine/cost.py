@@ -216,7 +216,7 @@ class _Counter:
                 add_work, cost = _COUNTING[operation]  # one of the `add_` methods below
                 try:
                     add_work(self, cost, data, start, offset)
-                except (IndexError, StructError):
+                except IndexError, StructError:
                     continue  # the command is truncated
 
     def _add_transaction(self, data: bytes, start: int, end: int) -> None:

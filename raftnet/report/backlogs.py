@@ -215,7 +215,7 @@ def _crowded_queues(
             # Each held call has a marker key under this prefix. One key proves that there is such a
             # call, so list only one.
             _, markers = yield keys.page(name + HELD.folder_bytes, b"", 1, leader)
-        except (RefusedError, MalformedError):
+        except RefusedError, MalformedError:
             continue  # the queue has moved to another shard, or its name is too long for a key
         if markers:
             crowded_queues.append(usage)

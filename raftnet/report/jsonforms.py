@@ -45,7 +45,7 @@ from raftnet.wire.text.describevalues import describe_number
 Object = dict[str, Any]
 Leased = LeasedMessage | AsyncLeasedMessage
 # The settings whose values are shown by name.
-_NAMED: dict[int, type[Overflow] | type[Expired]] = {
+_NAMED: dict[int, type[Overflow | Expired]] = {
     int(Setting.OVERFLOW): Overflow,
     int(Setting.EXPIRED): Expired,
 }

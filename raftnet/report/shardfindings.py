@@ -252,7 +252,7 @@ class _Tokens(NamedTuple):
     serial: int
     ids: set[int] | None
 
-    def differs_from(self, other: "_Tokens") -> bool:
+    def differs_from(self, other: _Tokens) -> bool:
         if self.serial != other.serial:
             return True
         return self.ids is not None and other.ids is not None and self.ids != other.ids

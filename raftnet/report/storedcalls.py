@@ -48,7 +48,7 @@ def _call_fields(data: bytes) -> dict[str, Any] | None:
     """Return the fields of a complete call, or None for any other data."""
     try:
         body = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if not isinstance(body, dict):
         return None

@@ -11,7 +11,6 @@ newest known map, and `shard` the number of the shard that the look is about.
 """
 
 from collections.abc import Iterable
-from typing import TypeVar
 
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.core.endpoint import Endpoint
@@ -23,8 +22,6 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.operations import Operation
 from raftnet.wire.requests import NodeStatus
 from raftnet.wire.shards import ShardMap, View
-
-_Value = TypeVar("_Value")
 
 
 def has_view(status: NodeStatus) -> bool:
@@ -168,7 +165,7 @@ def _only(look: Look, addresses: set[str]) -> Look:
     """Return the look with only the answers of these addresses. `answered` is computed from
     `found`, so it needs no filter."""
 
-    def kept(by_address: dict[str, _Value]) -> dict[str, _Value]:
+    def kept[Value](by_address: dict[str, Value]) -> dict[str, Value]:
         return {address: value for address, value in by_address.items() if address in addresses}
 
     return look._replace(

@@ -58,7 +58,7 @@ def refuse_page_file(path: str) -> None:
         )
 
 
-def open_file(disk: "Disk", number: int, prefix: str = "", advice: str = "") -> int:
+def open_file(disk: Disk, number: int, prefix: str = "", advice: str = "") -> int:
     """Open a page file that a snapshot refers to. Raises DamagedError if it is missing."""
     name = prefix + file_name(number)
     if not disk.exists(name):

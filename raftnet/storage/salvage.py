@@ -106,7 +106,7 @@ def salvage_after(disk: Disk, snapshot: SnapshotFile | None) -> Salvage:
     return Salvage(snapshot, chain.log, error, known_index)
 
 
-def _why_too_short(chain: "_Chain", floor: tuple[int, int]) -> str:
+def _why_too_short(chain: _Chain, floor: tuple[int, int]) -> str:
     """Return why the chain must be missing entries, or "" if nothing shows that. `floor` is (term,
     index)."""
     log = chain.log

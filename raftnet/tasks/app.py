@@ -11,9 +11,7 @@ from typing import (
     TYPE_CHECKING,
     Any,
     NotRequired,
-    ParamSpec,
     Protocol,
-    TypeVar,
     Unpack,
     overload,
 )
@@ -51,12 +49,10 @@ from raftnet.tasks.serialization.taggedsignature import TaggedSignature
 from raftnet.tasks.task import AsyncTask, BaseTask, Task, checked_options
 from raftnet.tasks.variables import Variable, find_variable
 
-if TYPE_CHECKING:
+if TYPE_CHECKING:  # public methods quote these names, or `inspect.signature` would fail on them
     from raftnet.client.values.poolfigures import PoolInfo
     from raftnet.tasks.testing import TestCluster
 
-Parameters = ParamSpec("Parameters")
-Result = TypeVar("Result")
 _KEEP_S = 3600  # how long results are stored by default
 # Slow to load, and a program that only enqueues does not need them.
 _FOR_ASYNCIO = (
@@ -75,11 +71,13 @@ class _Options(PolicyOptions, TaskOptions):
 
 class _Decorator(Protocol):
     @overload
-    def __call__(  # type: ignore
+    def __call__[**Parameters, Result](  # type: ignore
         self, function: Callable[Parameters, Coroutine[Any, Any, Result]], /
     ) -> AsyncTask[Parameters, Result]: ...
     @overload
-    def __call__(self, function: Callable[Parameters, Result], /) -> Task[Parameters, Result]: ...
+    def __call__[**Parameters, Result](
+        self, function: Callable[Parameters, Result], /
+    ) -> Task[Parameters, Result]: ...
 
 
 class App(Application):
@@ -205,7 +203,7 @@ class App(Application):
             return None
         return self._definitions[task].signature
 
-    def workers(self) -> list["PoolInfo"]:
+    def workers(self) -> "list[PoolInfo]":  # noqa: UP037
         """Return the running pools that serve the app's queues, each with its running jobs. Pools
         report every few seconds, and those of 0.1.0 do not. In a test, there are none."""
         from raftnet.client.calls.surveys import figures  # most programs do not need it
@@ -220,11 +218,13 @@ class App(Application):
     # --- declaring
 
     @overload
-    def task(  # type: ignore
+    def task[**Parameters, Result](  # type: ignore
         self, function: Callable[Parameters, Coroutine[Any, Any, Result]], /
     ) -> AsyncTask[Parameters, Result]: ...
     @overload
-    def task(self, function: Callable[Parameters, Result], /) -> Task[Parameters, Result]: ...
+    def task[**Parameters, Result](
+        self, function: Callable[Parameters, Result], /
+    ) -> Task[Parameters, Result]: ...
     @overload
     def task(self, /, *, name: str | None = None, **options: Unpack[_Options]) -> _Decorator: ...
 
@@ -345,7 +345,7 @@ class App(Application):
 
     # --- enqueueing
 
-    def enqueue(self, calls: Iterable[Call[Result]]) -> list[TaskJob[Result]]:
+    def enqueue[Result](self, calls: Iterable[Call[Result]]) -> list[TaskJob[Result]]:
         """Enqueue all of the calls or none."""
         call_list = listed(calls)
         if not call_list:
@@ -353,7 +353,7 @@ class App(Application):
         ids = sending.send(self, call_list)
         return self._jobs(call_list, ids)
 
-    async def aenqueue(self, calls: Iterable[Call[Result]]) -> list[TaskJob[Result]]:
+    async def aenqueue[Result](self, calls: Iterable[Call[Result]]) -> list[TaskJob[Result]]:
         """`enqueue` for asyncio."""
         call_list = listed(calls)
         if not call_list:
@@ -368,7 +368,7 @@ class App(Application):
         ]
 
     @contextlib.contextmanager
-    def testing(self, *, eager: bool = False) -> Iterator["TestCluster"]:
+    def testing(self, *, eager: bool = False) -> "Iterator[TestCluster]":  # noqa: UP037
         """Replace the cluster with one in this process, whose time passes only in its `run`. With
         `eager`, each enqueue runs the jobs that are ready."""
         from raftnet.tasks.testing import TestCluster  # loads the nodes' state machine

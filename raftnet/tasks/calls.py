@@ -5,7 +5,7 @@ import json
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import Any, Generic, Self, TypedDict, TypeVar
+from typing import Any, Self, TypedDict
 
 from raftnet.client import ErrorCode, RefusedError, Reject
 from raftnet.client.values.options import Tag
@@ -17,7 +17,6 @@ from raftnet.tasks.serialization.notes import Note
 from raftnet.tasks.serialization.scalars import loads, parse_float
 from raftnet.tasks.serialization.signatures import Signature
 
-Result_co = TypeVar("Result_co", covariant=True)
 Operation = dict[str, Any]  # of Client.execute
 CALLS_MAX = 10_000  # in one transaction
 OPERATIONS_MAX = 990  # leaves room for a job's own operations
@@ -55,7 +54,7 @@ class Options(TaskOptions, total=False):
 
 
 @dataclass(frozen=True)
-class Call(Generic[Result_co]):
+class Call[Result]:
     """The result of Task.bind: a task's name with its arguments as JSON values. Two calls are equal
     if these are, whatever their options."""
 
@@ -172,7 +171,7 @@ def _parse_json(data: bytes) -> Any:
     return value
 
 
-def listed(calls: Iterable[Call[Result_co]]) -> list[Call[Result_co]]:
+def listed[Result](calls: Iterable[Call[Result]]) -> list[Call[Result]]:
     """Check that the calls can be enqueued in one transaction, and return them as a list. Raises
     TypeError, or RefusedError if there are too many."""
     if not isinstance(calls, Iterable) or isinstance(calls, str | bytes):

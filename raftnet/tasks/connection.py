@@ -5,7 +5,7 @@ import functools
 import time
 import weakref
 from collections.abc import AsyncGenerator, Callable, MutableMapping
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raftnet.client import Client
 from raftnet.client.core.logs import warn
@@ -17,7 +17,6 @@ if TYPE_CHECKING:
 
     from raftnet.client import AsyncClient
 
-Result = TypeVar("Result")
 _clients = weakref.WeakSet[Client]()
 _CLIENTS_ATTRIBUTE = "_raftnet_clients"
 
@@ -32,11 +31,11 @@ def _close_clients() -> None:
 class _LoopClient(NamedTuple):
     """The client of one event loop, and the generator that closes it together with the loop."""
 
-    client: "AsyncClient"
-    closer: AsyncGenerator[None, None]
+    client: AsyncClient
+    closer: AsyncGenerator[None]
 
 
-def _clients_of(loop: "asyncio.AbstractEventLoop") -> "MutableMapping[Connection, _LoopClient]":
+def _clients_of(loop: asyncio.AbstractEventLoop) -> MutableMapping[Connection, _LoopClient]:
     """Return the clients of an event loop.
 
     The loop itself holds them. A client refers to its loop, so any other holder would keep a loop
@@ -83,7 +82,7 @@ class Connection:
         """Store a job's progress in the background."""
         self._reporter.add(report)
 
-    def run_loop(self, function: Callable[[], Result]) -> Result:
+    def run_loop[Result](self, function: Callable[[], Result]) -> Result:
         """Call a function that runs a job's coroutine on an event loop, and return its result. A
         TestCluster may call it in another thread, for the sake of Django's test transaction."""
         return function()
@@ -98,7 +97,7 @@ class Connection:
         """Note that a job was suspended during the await at this place. Returns whether to warn."""
         return True
 
-    async def awaited(self, request: Callable[[Client], Result]) -> Result:
+    async def awaited[Result](self, request: Callable[[Client], Result]) -> Result:
         """Return `await request(client)`, with the running event loop's AsyncClient. `request` is
         annotated for Client, because both classes have the same methods."""
         import asyncio  # slow to load
@@ -112,7 +111,7 @@ class Connection:
         untyped_request: Callable[[Any], Any] = request
         return await untyped_request(clients[self].client)
 
-    def _new_async_client(self) -> "AsyncClient":
+    def _new_async_client(self) -> AsyncClient:
         """Return an AsyncClient like `client`. In a worker, its requests also wait out outages."""
         from raftnet.client import AsyncClient
         from raftnet.client.workers.asyncoutages import AsyncWorkerClient
@@ -122,7 +121,7 @@ class Connection:
         return AsyncClient(self.client.store_endpoint, self.client.timeout_s)
 
 
-async def _closing(client: "AsyncClient") -> AsyncGenerator[None, None]:
+async def _closing(client: AsyncClient) -> AsyncGenerator[None]:
     """Close the client when its loop shuts down, which closes all asynchronous generators."""
     async with client:
         yield

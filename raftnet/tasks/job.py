@@ -3,7 +3,7 @@
 import weakref
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Generic, Never, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Never, Protocol, Self
 
 from raftnet.client import Client, Job, JobProgress
 from raftnet.client.values.times import Time
@@ -15,8 +15,6 @@ from raftnet.tasks.serialization.scalars import parse_float
 from raftnet.tasks.serialization.signatures import Signature
 from raftnet.tasks.variables import Variable
 from raftnet.tasks.workflows import events
-
-Result_co = TypeVar("Result_co", covariant=True)
 
 
 class Connected(Protocol):
@@ -53,7 +51,7 @@ def missing_attribute(spellings: Mapping[str, str]) -> Callable[[object, str], N
 
 
 @dataclass(frozen=True)
-class TaskJob(Generic[Result_co]):
+class TaskJob[Result]:
     """An enqueued call. `task.job(id)` finds it again."""
 
     queue: str
@@ -93,7 +91,7 @@ class TaskJob(Generic[Result_co]):
         """Return "pending", "done", "failed", or "unknown" if nothing is stored about the job."""
         return self._client_job(self._app.connection.client).state()
 
-    def result(self, timeout_s: Time | None = None, **unknown: Never) -> Result_co:
+    def result(self, timeout_s: Time | None = None, **unknown: Never) -> Result:
         """Wait for the job and return its result. Raises JobError if the job failed, is unknown, or
         is still pending after `timeout_s`."""
         _check_wait("result", timeout_s, unknown)
@@ -126,7 +124,7 @@ class TaskJob(Generic[Result_co]):
         """`state` for asyncio."""
         return await self._app.connection.awaited(lambda client: self._client_job(client).state())
 
-    async def aresult(self, timeout_s: Time | None = None, **unknown: Never) -> Result_co:
+    async def aresult(self, timeout_s: Time | None = None, **unknown: Never) -> Result:
         """`result` for asyncio."""
         _check_wait("aresult", timeout_s, unknown)
         data = await self._app.connection.awaited(

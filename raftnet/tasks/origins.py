@@ -19,7 +19,7 @@ class Origin:
     code: CodeType | None = None  # each import or reload of a module has a new object
     is_interactive: bool = False
 
-    def may_replace(self, earlier: "Origin") -> bool:
+    def may_replace(self, earlier: Origin) -> bool:
         """Return whether this is a cell, a prompt, or a new run of the earlier origin's file."""
         if self.is_interactive:
             return True

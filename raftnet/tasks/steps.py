@@ -8,7 +8,7 @@ import contextlib
 import inspect
 import threading
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from raftnet.client import RefusedError
 from raftnet.client.values.storedsteps import VALUE_BYTES_MAX, Entries
@@ -27,8 +27,6 @@ from raftnet.tasks.workflows import parts
 from raftnet.tasks.workflows.checkpoints import Leaving, TaskError
 from raftnet.tasks.workflows.runstate import TIME, Step, enclosing_steps
 
-Parameters = ParamSpec("Parameters")
-Result = TypeVar("Result")
 _NOTES = "notes "  # the prefix of the entry with the details of a result that JSON loses
 _TAGGED = "tagged"  # the name of the type of each result that `App(typed=False)` has stored
 
@@ -104,7 +102,7 @@ def checked_calls(calls: Iterable[Call[Any]]) -> list[Call[Any]]:
     return [call.with_headers(inherited) for call in call_list]
 
 
-def step(
+def step[**Parameters, Result](
     name: str,
     function: Callable[Parameters, Result],
     /,
@@ -135,7 +133,7 @@ def step(
         return _decode_result(name, annotation, run.store.entries, key)
 
 
-async def astep(
+async def astep[**Parameters, Result](
     name: str,
     function: Callable[Parameters, Awaitable[Result]],
     /,

@@ -4,7 +4,7 @@ import copy
 import functools
 from collections.abc import Callable, Coroutine, Mapping
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Self, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Self, Unpack
 from uuid import UUID
 
 from raftnet.client import MalformedError
@@ -17,11 +17,8 @@ from raftnet.tasks.policies import limit_of
 from raftnet.tasks.serialization.signatures import Signature
 from raftnet.tasks.variables import Variable
 
-Parameters = ParamSpec("Parameters")
-Result = TypeVar("Result")
 
-
-class BaseTask(Generic[Parameters, Result]):
+class BaseTask[**Parameters, Result]:
     """The methods that plain and async tasks share."""
 
     def __init__(
@@ -116,14 +113,14 @@ class BaseTask(Generic[Parameters, Result]):
         return TaskJob(self.options["queue"], id, self.app, self._signature)
 
 
-class Task(BaseTask[Parameters, Result]):
+class Task[**Parameters, Result](BaseTask[Parameters, Result]):
     """A function that workers can run. Calling it is an ordinary call."""
 
     def __call__(self, /, *args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
         return self.function(*args, **kwargs)
 
 
-class AsyncTask(BaseTask[Parameters, Result]):
+class AsyncTask[**Parameters, Result](BaseTask[Parameters, Result]):
     """An async function that workers can run. Calling it is an ordinary call."""
 
     @mark_as_async

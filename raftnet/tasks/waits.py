@@ -9,7 +9,7 @@ import contextlib
 import math
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
-from typing import Any, Literal, TypeVar, overload
+from typing import Any, Literal, overload
 
 from raftnet.client import JobError, MalformedError
 from raftnet.client.core.logs import warn
@@ -25,7 +25,6 @@ from raftnet.tasks.workflows import children, matching
 from raftnet.tasks.workflows.checkpoints import Leaving, TaskError
 from raftnet.tasks.workflows.runstate import Pending, enclosing_steps, is_due
 
-Result = TypeVar("Result")
 Timeout = Time | datetime | None
 _Check = Callable[[Run, str], Any]  # takes the run and the wait's key
 
@@ -100,7 +99,7 @@ def _check_sleep(run: Run, key: str, time: Time | datetime) -> Pending | None:
 
 
 @overload
-def receive(name: str, type: type[Result], *, timeout: Timeout = None) -> Result: ...
+def receive[Result](name: str, type: type[Result], *, timeout: Timeout = None) -> Result: ...
 @overload
 def receive(name: str, type: Any = Any, *, timeout: Timeout = None) -> Any: ...
 
@@ -112,7 +111,7 @@ def receive(name: str, type: Any = Any, *, timeout: Timeout = None) -> Any:
 
 
 @overload
-async def areceive(name: str, type: type[Result], *, timeout: Timeout = None) -> Result: ...
+async def areceive[Result](name: str, type: type[Result], *, timeout: Timeout = None) -> Result: ...
 @overload
 async def areceive(name: str, type: Any = Any, *, timeout: Timeout = None) -> Any: ...
 
@@ -137,7 +136,7 @@ def _check_receive(run: Run, key: str, name: str, annotation: Any, timeout: Time
 
 
 @overload
-def gather(
+def gather[Result](
     name: str,
     calls: Iterable[Call[Result]],
     errors: Literal[False] = False,
@@ -145,7 +144,7 @@ def gather(
     timeout: Timeout = None,
 ) -> list[Result]: ...
 @overload
-def gather(
+def gather[Result](
     name: str, calls: Iterable[Call[Result]], errors: bool, *, timeout: Timeout = None
 ) -> list[Result | JobError]: ...
 
@@ -163,7 +162,7 @@ def gather(
 
 
 @overload
-async def agather(
+async def agather[Result](
     name: str,
     calls: Iterable[Call[Result]],
     errors: Literal[False] = False,
@@ -171,7 +170,7 @@ async def agather(
     timeout: Timeout = None,
 ) -> list[Result]: ...
 @overload
-async def agather(
+async def agather[Result](
     name: str, calls: Iterable[Call[Result]], errors: bool, *, timeout: Timeout = None
 ) -> list[Result | JobError]: ...
 

@@ -100,7 +100,7 @@ def validity(pem: bytes) -> tuple[datetime, datetime] | None:
         start, after_start = _split_der(period)
         end, _ = _split_der(after_start)
         return _der_time(start), _der_time(end)
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return None
 
 

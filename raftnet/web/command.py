@@ -112,7 +112,7 @@ def main(argv: list[str]) -> int:
     return asyncio.run(_serve(endpoint, arguments, certificate))
 
 
-def _https(arguments: argparse.Namespace, endpoint: Endpoint) -> "ServedCertificate | None":
+def _https(arguments: argparse.Namespace, endpoint: Endpoint) -> ServedCertificate | None:
     """Return the certificate to serve, or None for plain HTTP. Raises RaftnetError."""
     host, port = arguments.listen
     folder = arguments.https
@@ -136,7 +136,7 @@ def _https(arguments: argparse.Namespace, endpoint: Endpoint) -> "ServedCertific
 
 
 async def _serve(
-    endpoint: Endpoint, arguments: argparse.Namespace, certificate: "ServedCertificate | None"
+    endpoint: Endpoint, arguments: argparse.Namespace, certificate: ServedCertificate | None
 ) -> int:
     """Run the server until it is stopped, and then exit the process. Return 1 if it cannot
     listen."""
@@ -213,7 +213,7 @@ async def _serve(
     os._exit(status)  # a normal exit would wait for the threads of DNS lookups
 
 
-def _handle_sighup(stopped: asyncio.Event, certificate: "ServedCertificate | None") -> None:
+def _handle_sighup(stopped: asyncio.Event, certificate: ServedCertificate | None) -> None:
     """Let SIGHUP load the certificate, or stop the process if its terminal was closed."""
     if not hasattr(signal, "SIGHUP"):  # Windows
         return

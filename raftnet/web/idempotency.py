@@ -110,7 +110,7 @@ class _ProcessState(NamedTuple):
     client: AsyncClient  # the process's own client, not a token's
     # By session, oldest first: the time (session_clock) after which it is looked up, not executed.
     seen: dict[bytes, float]
-    capacities: dict[int, "_Capacity"]  # by shard; 0 in a cluster without shards
+    capacities: dict[int, _Capacity]  # by shard; 0 in a cluster without shards
     first_shard: FirstShard  # remembers whether shard 1 is down
 
 
@@ -126,7 +126,7 @@ class Idempotency:
     """
 
     def __init__(
-        self, client: AsyncClient, scope: str = "", parent: "Idempotency | None" = None
+        self, client: AsyncClient, scope: str = "", parent: Idempotency | None = None
     ) -> None:
         self._client = client
         self._scope = scope
@@ -165,7 +165,7 @@ class Idempotency:
         except MalformedError as error:
             raise Problem(422, _REUSED) from error
 
-    def _begin(self, session: bytes, command: Command[Any]) -> "asyncio.Task[Reply]":
+    def _begin(self, session: bytes, command: Command[Any]) -> asyncio.Task[Reply]:
         """Start a task that sends the command. Raises Problem if too many bytes are in flight."""
         encoded = command.command
         size = len(encoded)
@@ -190,14 +190,14 @@ class Idempotency:
         task.add_done_callback(functools.partial(self._ended, session, shard, size))
         return task
 
-    def _ended(self, session: bytes, shard: int, size: int, task: "asyncio.Task[Reply]") -> None:
+    def _ended(self, session: bytes, shard: int, size: int, task: asyncio.Task[Reply]) -> None:
         """Stop counting a finished command as in flight."""
         self._under_way_bytes[shard] -= size
         del self._under_way[session]
         if not task.cancelled():
             task.exception()  # retrieve it, or asyncio would log it if no request is waiting
 
-    async def _send(self, session: bytes, command: Command[Any], capacity: "_Capacity") -> Reply:
+    async def _send(self, session: bytes, command: Command[Any], capacity: _Capacity) -> Reply:
         """Send the command in its session, and return the reply.
 
         The command is only looked up if it may have been executed long ago, or if the cluster has
@@ -314,7 +314,7 @@ class _Capacity:
                 self._limits = (await shardmap.statistics(self._client, self._shard)).limits
         except RefusedError:  # a node of a version that has no statistics
             self._limits = ()
-        except (RaftnetError, TimeoutError):
+        except RaftnetError, TimeoutError:
             return  # the requests themselves will report that there is no leader
         finally:
             self._refreshed_at = clock()

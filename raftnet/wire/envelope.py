@@ -63,7 +63,7 @@ def unwrap(data: bytes) -> Contents:
                 dedup_id.decode(),
                 trace_header.decode(),
             )
-    except (MalformedError, UnicodeDecodeError):
+    except MalformedError, UnicodeDecodeError:
         pass
     return Contents(data)  # the data only looks like an envelope
 

@@ -104,7 +104,7 @@ class Load(NamedTuple):
         """
         return self.size - KEY_PADDING * self.totals.keys
 
-    def plus(self, other: "Load") -> "Load":
+    def plus(self, other: Load) -> Load:
         """Return the sum of both loads."""
         return Load(
             self.size + other.size,

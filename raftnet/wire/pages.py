@@ -8,12 +8,10 @@ Each `take` function returns a value and the offset after it.
 
 import struct
 from collections.abc import Callable
-from typing import TypeVar
 
 from raftnet.wire import fields
 
 Cursor = tuple[bytes, bytes]
-Row = TypeVar("Row")
 
 START: Cursor = (b"", b"")
 ROWS_MAX = 1_000  # the highest limit of a command that has a cursor
@@ -38,7 +36,7 @@ def encode_page(more: bool, encoded_rows: list[bytes]) -> bytes:
     return _HEAD.pack(more, len(encoded_rows)) + b"".join(encoded_rows)
 
 
-def decode_page(
+def decode_page[Row](
     payload: bytes, take_row: Callable[[bytes, int], tuple[Row, int]]
 ) -> tuple[bool, list[Row]]:
     """Return whether further rows follow this page, and the page's rows.

@@ -121,7 +121,7 @@ class ShardMap(NamedTuple):
             if not shard.is_removed or number in self.owners
         ]
 
-    def with_rows(self, rows: Iterable[tuple[int, int, int]]) -> "ShardMap":
+    def with_rows(self, rows: Iterable[tuple[int, int, int]]) -> ShardMap:
         """Return a copy of the map with these new rows, each of them (slot, owner, epoch)."""
         owners = bytearray(self.owners)
         epochs = list(self.epochs)
@@ -130,7 +130,7 @@ class ShardMap(NamedTuple):
             epochs[slot] = epoch
         return self._replace(owners=bytes(owners), epochs=tuple(epochs))
 
-    def merged(self, other: "ShardMap", receiver: int = 0) -> "ShardMap":
+    def merged(self, other: ShardMap, receiver: int = 0) -> ShardMap:
         """Return a map with the newer of both lists of shards, and the newer row for each slot.
 
         `receiver` is the number of the shard whose map this is, or 0 for no shard. A shard's
@@ -149,7 +149,7 @@ class ShardMap(NamedTuple):
                 newer_rows.append((slot, owner, epoch))
         return self._replace(version=newer.version, shards=newer.shards).with_rows(newer_rows)
 
-    def learned(self, view: "View") -> "ShardMap":
+    def learned(self, view: View) -> ShardMap:
         """Return this map, which is a client's, updated with the map in a shard's view.
 
         A lost shard may still be running, so its own view is ignored. If the view reports a newly

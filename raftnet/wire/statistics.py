@@ -155,7 +155,7 @@ class QueueStatistics(_QueueFields):
     paused: int | None = None
 
     @classmethod
-    def of(cls, name: str, columns: Mapping[str, int | None]) -> "QueueStatistics":
+    def of(cls, name: str, columns: Mapping[str, int | None]) -> QueueStatistics:
         """Return a queue's statistics from its values by field name. Unknown names are ignored."""
         statistics = cls(name, *map(columns.get, cls._fields[1:]))
         # These two fields are ordinary attributes of this subclass, not items of the tuple.

@@ -210,5 +210,5 @@ def _pack_pair(name: bytes, data: bytes) -> bytes:
     """Return a stored key and its value in MessagePack, or b"" if zatt could not read them."""
     try:
         return messagepack.pack(stored.key_of(name)) + messagepack.pack(stored.read_value(data))
-    except (MalformedError, OverflowError, UnicodeEncodeError):
+    except MalformedError, OverflowError, UnicodeEncodeError:
         return b""

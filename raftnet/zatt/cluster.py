@@ -10,7 +10,7 @@ import atexit
 import contextlib
 import errno
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.client import Client
@@ -41,7 +41,6 @@ _CANNOT_JOIN: dict[int, str] = {
     ErrorCode.NOT_EMPTY: "already has data",
 }
 
-Result = TypeVar("Result")
 Place = tuple[str, int]  # host, port
 
 # By the address or URL that was given: the cluster id, and the client.
@@ -143,7 +142,7 @@ def _status(node: Endpoint, rivals: tuple[str, ...]) -> NodeStatus:
         raise ConnectionRefusedError(errno.ECONNREFUSED, str(error)) from error
 
 
-def call(place: Place, ask: Callable[[Client], Result]) -> Result:
+def call[Result](place: Place, ask: Callable[[Client], Result]) -> Result:
     """Call `ask` with the client for this place, and return its result.
 
     If the node turns out to be in a different cluster by now, call it again with a new client.

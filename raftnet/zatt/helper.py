@@ -140,7 +140,7 @@ async def _close(writer: asyncio.StreamWriter) -> None:
     try:
         async with asyncio.timeout(SILENT_S):
             await writer.wait_closed()
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         writer.transport.abort()
 
 

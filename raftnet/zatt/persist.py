@@ -101,7 +101,7 @@ def _read_file(directory: str, name: str) -> bytes | None:
     try:
         with open(path, "rb") as file:
             return file.read()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except OSError as error:
         raise MalformedError(f"{path}: {error.strerror}") from error

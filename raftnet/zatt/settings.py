@@ -312,7 +312,7 @@ def _is_here(host: str) -> bool:
         family, kind, protocol, _, address = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)[0]
         with socket.socket(family, kind, protocol) as sock:
             sock.bind(address)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return False
     return True
 

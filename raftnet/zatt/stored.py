@@ -89,7 +89,7 @@ def key_of(name: bytes) -> object:
                 return key
         elif text != CLUSTER:
             return text
-    except (ValueError, OverflowError, TypeError):
+    except ValueError, OverflowError, TypeError:
         pass
     raise MalformedError(f"{name!r} is not a valid key of a zatt dictionary")
 
@@ -157,7 +157,7 @@ def read_value(data: bytes) -> object:
             return data
     try:
         return json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         pass
     try:
         return data.decode()

@@ -65,7 +65,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.skip(reason="needs Redis as the broker or backend"))
 
 
-def _limit_phase() -> Generator[None, None, None]:
+def _limit_phase() -> Generator[None]:
     """Fail a phase that takes too long. pytest-timeout would stop its timer at a test's first
     failure, after which the teardown or a rerun could wait forever."""
 
@@ -81,17 +81,17 @@ def _limit_phase() -> Generator[None, None, None]:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_setup() -> Generator[None, None, None]:
+def pytest_runtest_setup() -> Generator[None]:
     return (yield from _limit_phase())
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_call() -> Generator[None, None, None]:
+def pytest_runtest_call() -> Generator[None]:
     return (yield from _limit_phase())
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_teardown() -> Generator[None, None, None]:
+def pytest_runtest_teardown() -> Generator[None]:
     return (yield from _limit_phase())
 
 

@@ -74,7 +74,7 @@ class LinesRun:
             if came.read_bytes() != given.read_bytes():
                 raise LinesFailure("other lines came out than went in")
 
-    def _pass(self, way: "_Way", words: list[str]) -> None:
+    def _pass(self, way: _Way, words: list[str]) -> None:
         """One command, and those that go on."""
         began = time.monotonic()
         status, err = way.perform(words)

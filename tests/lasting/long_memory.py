@@ -329,7 +329,7 @@ def main():
             )
             assert peak <= PEAK_MAX, f"the peak is above {PEAK_MAX}"
             assert together <= TOGETHER_MAX, f"the peak with a child is above {TOGETHER_MAX}"
-        except (AssertionError, RaftnetError, OSError):
+        except AssertionError, RaftnetError, OSError:
             failures += 1
             print(f"{name} FAILED: {traceback.format_exc()}", flush=True)
     return failures > 0

@@ -154,7 +154,7 @@ def state_of(pid):
     """Return the process's state letter and its parent's id; ("Z", 0) if it is gone."""
     try:
         state, parent = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[:2]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return "Z", 0
     return state, int(parent)
 

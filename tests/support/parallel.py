@@ -90,7 +90,7 @@ class _Fork:
     """The process that runs the tests of one file."""
 
     def __init__(
-        self, tests: list[unittest.TestCase], result: unittest.TestResult, others: Iterable["_Fork"]
+        self, tests: list[unittest.TestCase], result: unittest.TestResult, others: Iterable[_Fork]
     ) -> None:
         self._tests = tests
         self._result = result
@@ -131,7 +131,7 @@ class _Fork:
         return os.waitstatus_to_exitcode(status)
 
 
-def _run_and_exit(tests: list[unittest.TestCase], sender: "_Sender") -> NoReturn:
+def _run_and_exit(tests: list[unittest.TestCase], sender: _Sender) -> NoReturn:
     try:
         atexit._clear()  # those functions belong to the parent
         unittest.TestSuite(tests).run(sender)

@@ -65,7 +65,7 @@ def load(number):
     try:
         for row in itertools.count():
             import_row(f"row {number} {row}")
-    except (SoftTimeLimit, Cancelled):
+    except SoftTimeLimit, Cancelled:
         write(f"cleanup {number}")
         raise
 

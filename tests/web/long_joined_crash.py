@@ -92,7 +92,7 @@ class Connection:
         else:
             try:
                 return await self._read_answer()
-            except (OSError, EOFError):
+            except OSError, EOFError:
                 self._counts["without an answer"] += 1
         self.close()
         return UNKNOWN

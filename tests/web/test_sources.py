@@ -21,7 +21,7 @@ KEYS = Topic(PREFIX, b"")
 class Watching:
     """In the place of an AsyncWatching: tells what a test lets it."""
 
-    begun: list["Watching"]
+    begun: list[Watching]
 
     def __init__(self, _: object, what: int, name: bytes, from_index: int, *__: object) -> None:
         self.asked = what, name, from_index
@@ -37,7 +37,7 @@ class Watching:
     async def __aexit__(self, *_: object) -> None:
         """Nothing to end."""
 
-    def __aiter__(self) -> "Watching":
+    def __aiter__(self) -> Watching:
         return self
 
     async def __anext__(self) -> Event:
@@ -71,14 +71,14 @@ class SourcesTest(unittest.IsolatedAsyncioTestCase):
         self.streams = Streams(mock.Mock())
         self.stack = await self.enterAsyncContext(contextlib.AsyncExitStack())
 
-    async def read(self, start: Place, topic: Topic = KEYS) -> AsyncGenerator[bytes, None]:
+    async def read(self, start: Place, topic: Topic = KEYS) -> AsyncGenerator[bytes]:
         """A reader that has had its first piece."""
         pieces: Any = await self.streams.begin(topic, start)
         await self.stack.enter_async_context(contextlib.aclosing(pieces))
         self.assertIn(f"id: {start}\n".encode(), await anext(pieces))
         return pieces
 
-    async def ids(self, reader: AsyncGenerator[bytes, None]) -> list[str]:
+    async def ids(self, reader: AsyncGenerator[bytes]) -> list[str]:
         """Of its next piece."""
         return re.findall(r"id: (\S+)\ndata", (await anext(reader)).decode())
 

@@ -185,7 +185,7 @@ class UnmodifiedClient(Case):
         def answers() -> bool:
             try:
                 return ask(node.address, "get") == {"cluster": self.members}
-            except (OSError, MalformedError):  # it went to the dead one
+            except OSError, MalformedError:  # it went to the dead one
                 return False
 
         wait_until(helpers, LIMIT_S, "the helper's line in the log")

@@ -39,7 +39,7 @@ class Plan:
     longest_s: float  # one that would take longer is left out
     kills: int
 
-    def scaled(self, share: float) -> "Plan":
+    def scaled(self, share: float) -> Plan:
         """With that share of the runs and times, and never less than one."""
 
         def less(count: int, least: int = 1) -> int:

@@ -180,7 +180,7 @@ class Raftnet(System):
             while not frames:
                 frames = link.receive(deadline)
             return requests.decode_status(frames[0][2])
-        except (OSError, FrameError, MalformedError):
+        except OSError, FrameError, MalformedError:
             lost = self._links.pop(node.address, None)
             if lost is not None:
                 lost.close()

@@ -40,7 +40,7 @@ Asyncio = dict[str, Callable[[], Awaitable[object]]]
 # --- the clients; every operation gives something true
 
 
-def _raftnet(endpoint: "Endpoint") -> Blocking:
+def _raftnet(endpoint: Endpoint) -> Blocking:
     from raftnet.client import Client
 
     client = Client(endpoint)
@@ -52,7 +52,7 @@ def _raftnet(endpoint: "Endpoint") -> Blocking:
     }
 
 
-async def _raftnet_asyncio(endpoint: "Endpoint") -> Asyncio:
+async def _raftnet_asyncio(endpoint: Endpoint) -> Asyncio:
     from raftnet.client import AsyncClient
 
     client = AsyncClient(endpoint)

@@ -13,7 +13,7 @@ import subprocess
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterator
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from raftnet.client import Client
 from raftnet.errors import RaftnetError
@@ -23,7 +23,6 @@ from tools.measure.counttrace import NoTraceError, Trace
 from tools.processes import HOST, free_ports, own_environment
 
 Figures = dict[str, float]
-Result = TypeVar("Result")
 
 
 class Series(NamedTuple):
@@ -70,7 +69,7 @@ _ENTERED_NOW_AND_THEN = {"raftnet/storage/records.py"}
 _TRIES = 3  # where the leader changes
 
 
-def again(measure: Callable[[str], Result], checkout: str) -> Result:
+def again[Result](measure: Callable[[str], Result], checkout: str) -> Result:
     """What `measure` gives for the checkout, in a run without an election."""
     for _ in range(_TRIES - 1):
         with contextlib.suppress(LeaderChangedError):

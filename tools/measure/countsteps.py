@@ -200,7 +200,7 @@ def _thread_state(path: str) -> tuple[str, ...]:
     try:
         with open(path, encoding="ascii", errors="replace") as file:
             lines = file.read().splitlines()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return ("ended",)
     state = next(line for line in lines if line.startswith("State:")).split()[1]
     return (state, *lines[-2:])

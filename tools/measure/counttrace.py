@@ -147,5 +147,5 @@ def _is_traced(path: str) -> bool:
     try:
         with open(path, encoding="ascii", errors="replace") as file:
             return "TracerPid:\t0\n" not in file.read()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return True  # that thread has ended

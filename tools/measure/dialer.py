@@ -34,7 +34,7 @@ def dial(server: Endpoint | str, timeout_s: float) -> socket.socket:
     return sock
 
 
-def dial_node(node: Endpoint, timeout_s: float) -> "tuple[socket.socket, Tls | None]":
+def dial_node(node: Endpoint, timeout_s: float) -> tuple[socket.socket, Tls | None]:
     """Connect like `dial`, and also return the Tls through which all data must pass if the Endpoint
     has a credential. Raises OSError, or RaftnetError if the node refuses the credential."""
     if not node.credentials:

@@ -44,7 +44,7 @@ class PageRules:
         self._with_pages: set[SnapshotId] = set()
         self._checked: dict[SimulatedNode, object] = {}  # the state of the files at that time
 
-    def check(self, node: "SimulatedNode") -> None:
+    def check(self, node: SimulatedNode) -> None:
         """Check a running node, if it has freed pages or has another snapshot."""
         files = _open_snapshots(node)
         state = (files, node.disk.discards)
@@ -57,27 +57,27 @@ class PageRules:
                 self._counts[SNAPSHOTS] += 1
             _check_readable(node, node.disk, file, "an open snapshot keeps its pages")
 
-    def ended(self, node: "SimulatedNode") -> None:
+    def ended(self, node: SimulatedNode) -> None:
         """Check what a process has left on the disk."""
         self._checked.pop(node, None)
         if not node.damaged and (file := _copy_of(node.disk, SNAPSHOT_NAME)) is not None:
             _check_readable(node, node.disk, file, "a snapshot's pages survive any crash")
 
-    def switching(self, node: "SimulatedNode", name: str) -> None:
+    def switching(self, node: SimulatedNode, name: str) -> None:
         """Check the snapshot that is about to be renamed against the worst power loss."""
         if (file := _copy_of(node.disk, name)) is not None and file.pages:
             _check_readable(
                 node, node.disk.crash(min), file, "pages are durable before their snapshot"
             )
 
-    def opened(self, node: "SimulatedNode", store: Store) -> None:
+    def opened(self, node: SimulatedNode, store: Store) -> None:
         """Find out which damage remains after a start, which frees all pages but the snapshot's."""
         places = [] if store.snapshot is None else store.snapshot.pages
         self._counts[STARTS] += bool(places)
         if node.damaged or node.damaged_pages or node.old_copy:
             node.damaged_pages = unreadable(node.disk, places)
 
-    def installed(self, node: "SimulatedNode", meta: SnapshotMeta) -> None:
+    def installed(self, node: SimulatedNode, meta: SnapshotMeta) -> None:
         """Count a snapshot that a follower has installed, and check it like one of its own."""
         self.switching(node, SNAPSHOT_NAME)
         self._counts[INSTALLS] += meta.identity in self._with_pages
@@ -104,7 +104,7 @@ def unreadable(disk: SimulatedDisk, places: Iterable[Place]) -> set[Place]:
     }
 
 
-def what_is_lost(members: list["SimulatedNode"]) -> str:
+def what_is_lost(members: list[SimulatedNode]) -> str:
     """Name a message that the most advanced member holds, and of which no member has a good copy in
     its queues or its log. Returns "" if there is none."""
     if len(members) == 1 and members[0].damaged_pages:
@@ -128,7 +128,7 @@ def what_is_lost(members: list["SimulatedNode"]) -> str:
     return f"message {min(needed)}" if needed else ""
 
 
-def _copies(node: "SimulatedNode") -> dict[tuple[bytes, int], bool]:
+def _copies(node: SimulatedNode) -> dict[tuple[bytes, int], bool]:
     """Return whether each message of the node is intact, by its queue and id."""
     damaged = unreadable(node.disk, node.damaged_pages)
     return {
@@ -142,7 +142,7 @@ def _copies(node: "SimulatedNode") -> dict[tuple[bytes, int], bool]:
     }
 
 
-def what_leaks(node: "SimulatedNode") -> str:
+def what_leaks(node: SimulatedNode) -> str:
     """Return "" if the files hold only the pages of the machine and of the open snapshots."""
     machine, pages, names = node.state.machine, node.pages, page_file_names(node.disk)
     if pages is None or machine.state_version < PAGES_SINCE:
@@ -169,7 +169,7 @@ def what_leaks(node: "SimulatedNode") -> str:
     return ""
 
 
-def _open_snapshots(node: "SimulatedNode") -> list[SnapshotFile]:
+def _open_snapshots(node: SimulatedNode) -> list[SnapshotFile]:
     assert node.replica is not None
     current = node.state.store.snapshot
     return [*([] if current is None else [current]), *node.replica.snapshots._kept]
@@ -188,7 +188,7 @@ def _copy_of(disk: SimulatedDisk, name: str) -> SnapshotFile | None:
 
 
 def _check_readable(
-    node: "SimulatedNode", disk: SimulatedDisk, file: SnapshotFile, invariant: str
+    node: SimulatedNode, disk: SimulatedDisk, file: SnapshotFile, invariant: str
 ) -> None:
     if not file.pages or node.old_copy:
         return

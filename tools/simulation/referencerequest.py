@@ -1,7 +1,7 @@
 """The limits of the reference model, and the budget of the request that it is executing."""
 
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.wire.commands import Status
@@ -9,7 +9,6 @@ from raftnet.wire.commands import Status
 Result = tuple[int, bytes]
 Prepared = tuple[int, Callable[[], Result] | bytes]  # (OK, the action) or (status, text)
 OK, EMPTY, REPLY_FULL = int(Status.OK), (int(Status.EMPTY), b""), (int(Status.REPLY_FULL), b"")
-_Due = TypeVar("_Due")
 
 
 def over_limit(text: bytes) -> Result:
@@ -86,7 +85,7 @@ class ReferenceRequest:
         self.room = 0
         return REPLY_FULL
 
-    def first_due(self, deadlines: Iterable[tuple[int, int, _Due]]) -> list[_Due]:
+    def first_due[Due](self, deadlines: Iterable[tuple[int, int, Due]]) -> list[Due]:
         """Return the items of (time, number, item) that are due, as many as one entry handles."""
         due = sorted((one for one in deadlines if one[0] <= self.now_ms), key=lambda one: one[:2])
         return [item for _, _, item in due[: self.config.expiries_per_entry_max]]

@@ -173,5 +173,5 @@ def _time_text(unix_s: int | None, zone: str, readable: bool) -> str:
 
     try:
         return str(datetime.fromtimestamp(unix_s, load_zone(zone) or load_zone(UTC)))
-    except (OverflowError, OSError, ValueError):  # planned by a leader with a very wrong clock
+    except OverflowError, OSError, ValueError:  # planned by a leader with a very wrong clock
         return str(unix_s)

@@ -233,7 +233,7 @@ def _change_messages(
                     [f"{message_id} {outcome}" for message_id, outcome in batch_outcomes.items()]
                 )
             outcomes.update(batch_outcomes)
-    except (NoAnswerError, RefusedError, KeyboardInterrupt):
+    except NoAnswerError, RefusedError, KeyboardInterrupt:
         if outcomes and output.as_json:
             json_list.end()  # the outcomes so far must be readable
         raise

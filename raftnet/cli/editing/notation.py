@@ -253,6 +253,6 @@ def _parse(text: str) -> ast.expr:
             raise ValueError(
                 "strings in a call must be UTF-8; use the enqueue command to send other bytes"
             ) from error
-        except (SyntaxError, MemoryError, RecursionError):
+        except SyntaxError, MemoryError, RecursionError:
             continue
     raise ValueError(_FORM)

@@ -14,7 +14,6 @@ output shows a command with --resume, which fetches the request's messages later
 
 import argparse
 from collections.abc import Callable
-from typing import TypeVar
 
 from raftnet.cli import arguments as kinds
 from raftnet.cli.exitstatus import DONE, INTERRUPTED, NOTHING_THERE
@@ -34,14 +33,12 @@ _RESUME_TIMEOUT_S = 2.0  # time to learn the outcome of an interrupted request
 _WAIT_S = 3600.0  # per request; the next request continues the wait
 _PIECE = MachineConfig().dequeue_count_max  # the most messages that one request dequeues
 
-T = TypeVar("T")
-
 
 class Unsaid(int):
     """A default value, as opposed to a number that the user typed."""
 
 
-def ask_again(client: Client, question: Callable[[Client], T]) -> T | None:
+def ask_again[T](client: Client, question: Callable[[Client], T]) -> T | None:
     """Resume the client's last request, which Ctrl-C interrupted, and return its outcome.
 
     `question` is a function that repeats the interrupted call, such as a dequeue, on a new client.
@@ -56,7 +53,7 @@ def ask_again(client: Client, question: Callable[[Client], T]) -> T | None:
             client.store_endpoint, _RESUME_TIMEOUT_S, resume=parsed_token, nobody=stay_silent
         ) as resuming:
             return question(resuming)
-    except (NoAnswerError, RefusedError):
+    except NoAnswerError, RefusedError:
         return None
 
 

@@ -212,7 +212,7 @@ def main(channel: socket.socket) -> None:
     lines = channel.makefile()
     try:
         words, ttl_s, expiry = json.loads(lines.readline())
-    except (OSError, ValueError):  # the holder was killed
+    except OSError, ValueError:  # the holder was killed
         return
     pid = 0
     outcome = Outcome(stopped=EXPIRY)  # in case too little time is left to start the command

@@ -147,7 +147,7 @@ def _where(store: Store, names: list[bytes]) -> Steps[list[int]]:
         try:
             # Reading a shard's view merges it into `store.map`.
             yield from store.view(routes.nodes_of(number), limit_s=LOOK_S)
-        except (NoAnswerError, RefusedError):
+        except NoAnswerError, RefusedError:
             continue
 
 

@@ -58,7 +58,7 @@ class CancelledCalls:
 
     # --- cancelling a call
 
-    def abandon(self, slot: CallSlot, future: "asyncio.Future[CallSlot]") -> None:
+    def abandon(self, slot: CallSlot, future: asyncio.Future[CallSlot]) -> None:
         """Take over the slot of a command whose caller was cancelled while it awaited `future`.
 
         A dequeue or lease that may have taken messages is parked. The slot of any other command is
@@ -100,7 +100,7 @@ class CancelledCalls:
 
     def adopt(
         self, request: Command, limit_s: float
-    ) -> "tuple[CallSlot, asyncio.Future[CallSlot]] | None":
+    ) -> tuple[CallSlot, asyncio.Future[CallSlot]] | None:
         """Find a parked call that can stand in for `request`, and return its slot and a future for
         its answer. Returns None if there is no such call.
 

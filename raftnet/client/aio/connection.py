@@ -108,7 +108,7 @@ class AsyncConnection(asyncio.BufferedProtocol):
 
     # --- receiving
 
-    def _decrypt(self, tls: "Tls", data: bytes) -> bytes:
+    def _decrypt(self, tls: Tls, data: bytes) -> bytes:
         """Return the plaintext of these bytes. During the TLS handshake, use them to continue it
         instead, and return b"". Also returns b"" if the connection has failed."""
         if self._error is None:

@@ -318,7 +318,7 @@ class IdempotentClient(AsyncClient):
         self._client_state.client = client._client_state.client
         self._caller_state = CallerState(self._client_state)
 
-    def queue(self, name: str = "default") -> "IdempotentQueue":
+    def queue(self, name: str = "default") -> IdempotentQueue:
         """Return the queue of that name."""
         return IdempotentQueue(self, name)
 

@@ -131,7 +131,7 @@ class AsyncLink(LoopOwner, SlotPool):
         waits: bool = False,
         streaming: bool = False,
         now: float | None = None,
-    ) -> "asyncio.Future[CallSlot]":
+    ) -> asyncio.Future[CallSlot]:
         """Start a call, and return a future for the slot that holds its answer.
 
         The future raises RefusedError, or NoAnswerError after `limit_s`. `waits` means that the
@@ -149,7 +149,7 @@ class AsyncLink(LoopOwner, SlotPool):
             self._start_search()
         return future
 
-    def expect(self, slot: CallSlot, limit_s: float) -> "asyncio.Future[CallSlot]":
+    def expect(self, slot: CallSlot, limit_s: float) -> asyncio.Future[CallSlot]:
         """Return a future for the next answer to a call in flight, which times out after
         `limit_s`."""
         future = slot.future = self.loop.create_future()
@@ -168,7 +168,7 @@ class AsyncLink(LoopOwner, SlotPool):
         error: NoAnswerError,
         limit_s: float,
         resumes: Callable[[NoAnswerError, Nodes], bool] | None,
-    ) -> "asyncio.Future[CallSlot]":
+    ) -> asyncio.Future[CallSlot]:
         """Retry a call that has failed with `error`, with a new time limit, and return its new
         future.
 

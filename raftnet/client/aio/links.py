@@ -19,7 +19,6 @@ from raftnet.client.calls.steps import (
     PAUSE,
     Command,
     Question,
-    Result,
     Steps,
     follow,
     result_of,
@@ -56,7 +55,7 @@ class Links:
             self.cancelled[link] = CancelledCalls(link, self.start, self.run_internal)
         return link
 
-    def start(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
+    def start[Result](self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
         """Start a task that closing the client waits for."""
         task = self.home.start_task(work)
         self._tasks.add(task)

@@ -3,12 +3,10 @@
 import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from raftnet.client.core.process import FORKED, this_process
 from raftnet.errors import NoAnswerError
-
-Result = TypeVar("Result")
 
 
 class LoopOwner:
@@ -38,7 +36,7 @@ class LoopOwner:
                 known=False,
             )
 
-    def start_task(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
+    def start_task[Result](self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
         """Start a task that begins in a later iteration of the owning loop.
 
         The loop's task factory is bypassed, because an eager one would run `work` before the caller

@@ -13,9 +13,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import (
     Any,
     Concatenate,
-    ParamSpec,
     Protocol,
-    TypeVar,
     cast,
     get_args,
     overload,
@@ -26,10 +24,6 @@ from raftnet.client.client import Client
 from raftnet.client.core.coroutines import mark_as_async
 from raftnet.client.values.arguments import check_callback
 
-Parameters = ParamSpec("Parameters")
-Result = TypeVar("Result")
-Other = TypeVar("Other")
-
 
 class InThread(Protocol):
     """A client that can create a blocking client."""
@@ -39,13 +33,13 @@ class InThread(Protocol):
 
 
 @overload
-def awaited(
+def awaited[**Parameters, Result](
     method: Callable[Concatenate[Any, Parameters], Result],
 ) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]]: ...
 
 
 @overload
-def awaited(
+def awaited[**Parameters, Other](
     method: Callable[Concatenate[Any, Parameters], Any],
     returns: type[Other],
 ) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Other]]: ...
@@ -57,13 +51,13 @@ def awaited(method: Any, returns: Any = None) -> Any:
 
 
 @overload
-def iterated(
+def iterated[**Parameters, Result](
     method: Callable[Concatenate[Any, Parameters], Iterator[Result]],
 ) -> Callable[Concatenate[Any, Parameters], AsyncIterator[Result]]: ...
 
 
 @overload
-def iterated(
+def iterated[**Parameters, Other](
     method: Callable[Concatenate[Any, Parameters], Any],
     returns: type[Other],
 ) -> Callable[Concatenate[Any, Parameters], AsyncIterator[Other]]: ...
@@ -100,7 +94,7 @@ def absent(why: str) -> Any:
     return property(refuse, doc=why)
 
 
-def in_thread(
+def in_thread[**Parameters, Result](
     method: Callable[Concatenate[Any, Parameters], Result],
 ) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]]:
     """Adapt a method that is rare, slow or writes files to run in a thread, with its own blocking

@@ -167,7 +167,7 @@ class AsyncRunner(ClientBase):
             return self._taskless_state
         return self._task_states.get(id(task)) or self._add_task_state(task)
 
-    def _add_task_state(self, task: "asyncio.Task[Any]") -> _TaskState:
+    def _add_task_state(self, task: asyncio.Task[Any]) -> _TaskState:
         """Create the state of a task, which is dropped together with the task."""
         states = self._task_states
         key = id(task)
@@ -189,7 +189,7 @@ class AsyncRunner(ClientBase):
                 continue  # these acknowledgements go to another shard than the command
             await wait_for_writes()
 
-    def _precede_next_call(self, task: "asyncio.Task[None]") -> None:
+    def _precede_next_call(self, task: asyncio.Task[None]) -> None:
         """Make the current task's next call wait for a background task."""
         unsettled = self._caller.unsettled
 
@@ -483,7 +483,7 @@ async def _next_change(
     return answer
 
 
-def _end_sessions(link: AsyncLink, limit_s: float) -> "list[asyncio.Future[CallSlot]]":
+def _end_sessions(link: AsyncLink, limit_s: float) -> list[asyncio.Future[CallSlot]]:
     """Send a CLOSE for each session that the link has used, and return the futures of the answers.
 
     Nothing is sent if the link is not connected. A session that is not closed expires by itself.

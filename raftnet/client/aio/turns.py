@@ -21,7 +21,7 @@ BYTES_PER_CALL = GatewayConfig().waiting_bytes_max // 4 // CALLS_MAX
 class _Waiter(NamedTuple):
     """A call that waits for its turn."""
 
-    future: "asyncio.Future[bool]"  # whether the turn has come
+    future: asyncio.Future[bool]  # whether the turn has come
     weight: int
 
 
@@ -89,7 +89,7 @@ class Turns:
             raise NoAnswerError("the client was closed during the call", known=True)
 
 
-def _give_up(future: "asyncio.Future[bool]") -> None:
+def _give_up(future: asyncio.Future[bool]) -> None:
     """End a call's wait without a turn, unless the wait has ended already."""
     if not future.done():
         future.set_result(False)

@@ -93,7 +93,7 @@ class Pool:
     """The idle channels of one client to one cluster. Each new channel gets its own connection to
     the same cluster as `link`."""
 
-    def __init__(self, link: Link, request_ids: "itertools.count[int]"):
+    def __init__(self, link: Link, request_ids: itertools.count[int]):
         self._link = link
         self._request_ids = request_ids
         self._closed = False

@@ -18,7 +18,7 @@ from raftnet.client.core.race import AddressInfo
 
 _TCP_THIN_LINEAR_TIMEOUTS = 16  # linux/tcp.h: no exponential back-off for retransmissions
 
-_sockets: "dict[Process, weakref.WeakSet[socket.socket]]" = {}
+_sockets: dict[Process, weakref.WeakSet[socket.socket]] = {}
 
 
 def _close_inherited() -> None:

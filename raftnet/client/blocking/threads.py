@@ -4,12 +4,10 @@ import _thread
 import sys
 import threading
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from raftnet.client.core.networkerrors import is_foreign
 from raftnet.errors import RaftnetError
-
-Item = TypeVar("Item")
 
 
 class NoThreadError(RuntimeError):
@@ -23,7 +21,7 @@ def start_thread(thread: threading.Thread) -> None:
     Event can stay locked, or the caller can get a RuntimeError in place of that exception. So a
     helper thread, which runs no handlers, calls Thread.start.
     """
-    if sys.is_finalizing():  # Python 3.11 would start a thread that never runs
+    if sys.is_finalizing():  # no thread can start any more
         raise NoThreadError("the interpreter is exiting")
     errors: list[Exception] = []
     done = threading.Lock()
@@ -48,7 +46,7 @@ def start_thread(thread: threading.Thread) -> None:
         raise NoThreadError(errors[0]) from errors[0]
 
 
-def for_each(function: Callable[[Item], Any], items: Sequence[Item]) -> list[Any]:
+def for_each[Item](function: Callable[[Item], Any], items: Sequence[Item]) -> list[Any]:
     """Call the function for all items in parallel, and return the result or exception of each.
 
     The last item uses the calling thread, as does any item for which no thread can be started. From

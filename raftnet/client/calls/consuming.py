@@ -27,7 +27,7 @@ from raftnet.client.calls.acks import AckPipeline, Confirm
 from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.calls.retrying import RetryRule, is_transient
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Command, Items, Operation, Request, Result, Steps
+from raftnet.client.calls.steps import Command, Items, Operation, Request, Steps
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.renewals import retry_pause_s
@@ -47,7 +47,7 @@ EXTENDS = 3  # how often a lease is extended within its time
 FULL_WAIT_S = 0.1  # how often a loop that holds `prefetch` messages checks for a stop
 QUICK_S = 0.1  # after a longer job, waiting for its acknowledgement costs little
 
-LoopSteps = Generator[Request | Confirm | Items, Any, Result]
+type LoopSteps[Result] = Generator[Request | Confirm | Items, Any, Result]
 
 
 class ConsumeLoop:

@@ -109,7 +109,7 @@ class Cursor(NamedTuple):
     records_left: int
 
     @classmethod
-    def parse(cls, text: str) -> "Cursor":
+    def parse(cls, text: str) -> Cursor:
         """Return the cursor for a text that `str` has made. Raises MalformedError for any other
         text."""
         match = _CURSOR.fullmatch(text)

@@ -152,7 +152,7 @@ class JobBase:
             page = yield from messages.read_page(
                 query, wait_s=min(_PROGRESS_S - self._client.timeout_s, 0.0)
             )
-        except (NoAnswerError, RefusedError):
+        except NoAnswerError, RefusedError:
             return JobProgress()
         if not page.messages:
             return JobProgress()

@@ -17,7 +17,6 @@ from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import (
     Command,
     Question,
-    Result,
     Steps,
     in_newest_form,
     read,
@@ -242,7 +241,7 @@ def configure(queue: bytes, settings: dict[str, int | float | str]) -> Steps[Non
     yield from naming_newer_settings(command, settings)
 
 
-def naming_newer_settings(
+def naming_newer_settings[Result](
     operation: Command[Result] | Steps[Result], settings: Mapping[str, object]
 ) -> Steps[Result]:
     """Run an operation that changes these settings, and return its result. If a node is too old for
@@ -431,7 +430,7 @@ def _in_pieces(
     return Moved(done, left, in_vain)
 
 
-def send_piece(
+def send_piece[Result](
     caller: CallerState,
     command: bytes,
     result: Callable[[int, bytes], Result],

@@ -47,7 +47,7 @@ def schedule(
     message: str | bytes,
     every_s: Time | None,
     cron: str | None,
-    zone: "Zone | None",
+    zone: Zone | None,
     group: Tag | None,
     priority: int,
     ttl_s: Time,

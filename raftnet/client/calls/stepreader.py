@@ -88,5 +88,5 @@ def read_unread_children(job: JobKeys, head_item: KeyItem | None) -> Steps[list[
     try:
         stored = yield from read_steps(job, head_item)
         return unread_children(stored.entries())
-    except (ValueError, LookupError, TypeError, RecursionError):
+    except ValueError, LookupError, TypeError, RecursionError:
         return []

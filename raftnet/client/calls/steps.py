@@ -11,7 +11,7 @@ request's `read` function decodes the reply, and raises MalformedError if the re
 """
 
 from collections.abc import Awaitable, Callable, Generator, Iterable
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from raftnet.client.calls.state import CallerState
 from raftnet.client.core.clocks import clock
@@ -31,12 +31,11 @@ OPERATION_AT = 4  # the offset of the operation's number in a command, after the
 READ_AT = 1 + OPERATION_AT  # that offset in the body of a READ, which begins with its mode
 PAUSE = 0  # the kind of a Question that sends nothing
 
-Result = TypeVar("Result")
 # Decides whether a request to this shard continues after an error, with a new time limit.
 Resumes = Callable[[NoAnswerError, Nodes], bool]
 
 
-class Command(NamedTuple, Generic[Result]):
+class Command[Result](NamedTuple):
     """A command that is sent in a session, and executed exactly once."""
 
     command: bytes
@@ -50,7 +49,7 @@ class Command(NamedTuple, Generic[Result]):
     resumes: Resumes | None = None  # only for commands that are harmless if executed twice
 
 
-class Question(NamedTuple, Generic[Result]):
+class Question[Result](NamedTuple):
     """A request that changes nothing, for the leader or for the node at `address`.
 
     A WATCH waits for a key's next value, and `read` gets the event with that value. Its `wait_s`
@@ -81,12 +80,12 @@ class OwnPart(str):
 
 
 Request = Command[Any] | Question[Any]
-Steps = Generator[Request, Any, Result]
-Operation = Command[Result] | Question[Result] | Steps[Result]
-ItemSteps = Generator[Request | Items, Any, None]
+type Steps[Result] = Generator[Request, Any, Result]
+type Operation[Result] = Command[Result] | Question[Result] | Steps[Result]
+ItemSteps = Generator[Request | Items, Any]
 
 
-def read(
+def read[Result](
     command: bytes, result: Callable[[int, bytes], Result], local: str | None = None
 ) -> Question[Result]:
     """Return the Question for a read command. `result` decodes the status and payload.
@@ -134,7 +133,7 @@ def pause(seconds: float) -> Question[None]:
     return Question(PAUSE, b"", 0, lambda *_: None, wait_s=seconds)
 
 
-def shortened(command: Command[Result], began: float) -> Command[Result]:
+def shortened[Result](command: Command[Result], began: float) -> Command[Result]:
     """Return the command with its time limit reduced by the time since `began` (by `clock`). A
     command that waits at the node keeps its limit."""
     if command.wait_s > 0:
@@ -148,7 +147,7 @@ def read_id(_: int, payload: bytes) -> int:
     return commands.decode_enqueue_result(payload)
 
 
-def result_of(command: Command[Result], reply: Reply, nodes: Nodes | None = None) -> Result:
+def result_of[Result](command: Command[Result], reply: Reply, nodes: Nodes | None = None) -> Result:
     """Return a command's result from a reply to that command alone. Raises RefusedError, or
     MalformedError if the reply belongs to another command.
 

@@ -226,7 +226,7 @@ def _check(name: str, role: Role = Role.WRITE, prefix: bytes = b"") -> None:
         raise MalformedError(hide_tokens(f"token {shown(name)}: {broken_rule}"))
 
 
-def _secret_of(endpoint: Endpoint) -> "Secret":
+def _secret_of(endpoint: Endpoint) -> Secret:
     """Return the cluster's secret. Raises MalformedError if the client was not given the secret
     file."""
     if not endpoint.secret_key:

@@ -45,7 +45,7 @@ class TokenNeededError(PinError):
     """A node refuses plain connections. As after any PinError, other nodes may still work."""
 
 
-def start_tls(endpoint: Endpoint) -> "Tls | None":
+def start_tls(endpoint: Endpoint) -> Tls | None:
     """Return the client's end of a new connection, or None if the endpoint has no credential."""
     if not endpoint.credentials:
         return None
@@ -54,7 +54,7 @@ def start_tls(endpoint: Endpoint) -> "Tls | None":
     return Tls.client(endpoint.credentials)
 
 
-def auth_frame(tls: "Tls") -> bytes:
+def auth_frame(tls: Tls) -> bytes:
     """Return the AUTH frame with the token that belongs to the node's certificate."""
     assert tls.credential is not None, "no token is sent before the pin matches"
     return frames.encode_frame(Kind.AUTH, 0, auth.encode_auth(tls.credential.token))

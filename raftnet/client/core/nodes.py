@@ -71,7 +71,7 @@ class Nodes:
         self._names: dict[str, str] = {}  # address -> the name of the node there
         self._unreached: dict[str, str] = {}  # address -> why the last dial failed
 
-    def only(self, address: str) -> "Nodes":
+    def only(self, address: str) -> Nodes:
         """Return a Nodes that connects only to the node named `address`. It shares the cluster id
         and the measured round trips with that node's cluster."""
         nodes = Nodes(self.endpoint.only(self.way_to(address)))
@@ -83,7 +83,7 @@ class Nodes:
         nodes._cluster_id_cell = cluster._cluster_id_cell
         return nodes
 
-    def of_other_cluster(self, addresses: Iterable[str]) -> "Nodes":
+    def of_other_cluster(self, addresses: Iterable[str]) -> Nodes:
         """Return the nodes of another cluster, with the same credentials and time limits.
 
         The callback `nobody` advises the user to check the given servers, which does not fit

@@ -5,13 +5,12 @@ method.
 """
 
 from types import SimpleNamespace
-from typing import TypeVar, cast
+from typing import cast
 
-Class = TypeVar("Class", bound=type)
 _methods: dict[type, SimpleNamespace] = {}
 
 
-def keep_originals(kind: Class) -> Class:
+def keep_originals[Class: type](kind: Class) -> Class:
     """Record the public attributes of the decorated class."""
     _methods[kind] = SimpleNamespace(
         **{name: getattr(kind, name) for name in dir(kind) if not name.startswith("_")}
@@ -19,6 +18,6 @@ def keep_originals(kind: Class) -> Class:
     return kind
 
 
-def originals_of(kind: Class) -> Class:
+def originals_of[Class: type](kind: Class) -> Class:
     """Return the recorded attributes. Type checkers see the class itself."""
     return cast(Class, _methods[kind])

@@ -66,7 +66,7 @@ class Resumed:
         self.sent = float(minutes * _MINUTE_S)  # the Unix time of the first send; 0.0 if unknown
 
     @classmethod
-    def from_token(cls, token: str) -> "Resumed":
+    def from_token(cls, token: str) -> Resumed:
         """Parse the text of a Token. It is not validated, so it must not be user input."""
         session, sequence, number = token.split(":")
         return cls(bytes.fromhex(session), int(sequence), int(number, 16))

@@ -86,7 +86,7 @@ class ShardSearch:
         assert routes is not None
         try:
             view = read_view(body or b"")
-        except (RefusedError, MalformedError):
+        except RefusedError, MalformedError:
             return FrameError(f"{met.address} did not return the map of its store")
         routes.meet(met.address, met.cluster_id, view)
         is_lost = routes.map is not None and view.number in routes.map.lost

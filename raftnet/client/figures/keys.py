@@ -27,7 +27,7 @@ class KeyIds(NamedTuple):
     totals: bytes
 
     @classmethod
-    def random(cls) -> "KeyIds":
+    def random(cls) -> KeyIds:
         """Return two random ids. The update key gets the lower one.
 
         A listing in several pages then reads the update before the totals. In the other order, it

@@ -6,14 +6,13 @@ Each check takes the parameter's name for its error. checks.py has the limits of
 import math
 import os
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from raftnet.errors import MalformedError
 from raftnet.input.quoting import shown
 from raftnet.input.redaction import hide_tokens
 from raftnet.wire.address import parse_address
 
-Item = TypeVar("Item")
 TEXT_TYPES = (str, bytes, bytearray, memoryview)
 _INTEGER_MAX = 0xFFFF_FFFF_FFFF_FFFF
 _TRUE_WORDS = ("1", "on", "t", "true", "y", "yes")
@@ -29,7 +28,7 @@ def wrong_type(name: str, expected: str, value: object) -> ArgumentTypeError:
     return ArgumentTypeError(f"{name} must be {expected}, not {text}")
 
 
-def several(values: Iterable[Item], name: str) -> Iterable[Item]:
+def several[Item](values: Iterable[Item], name: str) -> Iterable[Item]:
     """Return `values` if it is a list or another iterable. Raises ArgumentTypeError otherwise, and
     also for a string, which would be split into its characters."""
     if isinstance(values, TEXT_TYPES):

@@ -86,7 +86,7 @@ class Batch(NamedTuple):
     value: bytes
 
     @classmethod
-    def of(cls, name: bytes, version: int, value: bytes) -> "Batch | None":
+    def of(cls, name: bytes, version: int, value: bytes) -> Batch | None:
         """Return the batch in a key whose last part is `name`, or None if no batch has such a
         name."""
         if not _NAME.fullmatch(name):

@@ -98,7 +98,7 @@ class TaskFigures:
     blocks_ticks: bool = False  # its last failed job holds up a schedule
     failed_ids: list[int] = field(default_factory=list)  # of each pool's latest failures
 
-    def add(self, other: "TaskFigures") -> None:
+    def add(self, other: TaskFigures) -> None:
         """Add another TaskFigures to this one, field by field: counts are summed, and lists
         joined."""
         for name, value in vars(other).items():
@@ -192,7 +192,7 @@ class Figures:
     consumers: set[str] = field(default_factory=set)
     gaps: list[str] = field(default_factory=list)
 
-    def add(self, other: "Figures") -> None:
+    def add(self, other: Figures) -> None:
         """Merge the figures of another shard into these, without duplicates."""
         # A queue that is moving may be reported by two shards.
         seen = {(record.queue, record.pool.id) for record in self.records}
@@ -243,7 +243,7 @@ def decode(key: bytes, value: bytes, age_s: float) -> Record | None:
             _text(task): _decode_task(task_fields, age_s)
             for task, task_fields in fields["tasks"].items()
         }
-    except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
+    except ValueError, LookupError, TypeError, AttributeError, RecursionError:
         return None
     return Record(queue, pool, tasks)
 

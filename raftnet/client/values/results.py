@@ -32,7 +32,7 @@ class JobResult(NamedTuple):
     failed: bool = False
 
     @classmethod
-    def of(cls, value: object) -> "JobResult":
+    def of(cls, value: object) -> JobResult:
         """Return the result for a function's return value, or a failure if it cannot be stored."""
         try:
             return cls(as_json(value))
@@ -42,7 +42,7 @@ class JobResult(NamedTuple):
             return cls.failure(f"the result is not JSON: {reason_of(error)}")
 
     @classmethod
-    def failure(cls, reason: str) -> "JobResult":
+    def failure(cls, reason: str) -> JobResult:
         """Return a failure with this reason, which is cut if it is too long."""
         return cls(reason_text(reason), failed=True)
 
@@ -58,7 +58,7 @@ class JobOutcome(NamedTuple):
     data: bytes
 
     @classmethod
-    def of(cls, value: bytes) -> "JobOutcome":
+    def of(cls, value: bytes) -> JobOutcome:
         """Decode the value of a job's key. An absent key has the value b"", and is "unknown"."""
         state, data = jobs.decode_job_value(value)
         if state not in (jobs.PENDING, jobs.DONE, jobs.FAILED):
@@ -89,7 +89,7 @@ class JobProgress(_Progress):
     running = False
 
     @classmethod
-    def of(cls, message: Listed, now_ms: int) -> "JobProgress":
+    def of(cls, message: Listed, now_ms: int) -> JobProgress:
         """Return the progress of the job with this message. `now_ms` is the cluster's time."""
         attempt = message.deliveries  # the running or last attempt; 0 before the first
         wait_ms = max(message.due_ms - now_ms, 0)
@@ -152,7 +152,7 @@ def read_result(data: bytes, parse_float: ParseFloat = None) -> Any:
         return json.loads(
             data.decode("utf-8", "surrogatepass"), parse_constant=_refuse, parse_float=parse_float
         )
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return data.decode("utf-8", "surrogateescape") or None
 
 

@@ -29,7 +29,7 @@ class Head(NamedTuple):
     written: int = 0
 
     @classmethod
-    def decode(cls, value: bytes) -> "Head":
+    def decode(cls, value: bytes) -> Head:
         """Parse the key's value: either plain JSON, or a line "parts COUNT WRITTEN" followed by the
         tail. Raises ValueError."""
         if not value.startswith(b"parts "):

@@ -19,14 +19,14 @@ class Unstarted(NamedTuple):
     until: float = 0.0
 
     @classmethod
-    def of(cls, item: KeyItem | None) -> "Unstarted":
+    def of(cls, item: KeyItem | None) -> Unstarted:
         """Decode the record in a key. A missing key or an invalid value gives an empty record."""
         if item is None:
             return cls()
         try:
             fields = json.loads(item.value)
             return cls(int(fields["deliveries"]), str(fields["reason"]), float(fields["until"]))
-        except (ValueError, TypeError, LookupError, OverflowError, RecursionError):
+        except ValueError, TypeError, LookupError, OverflowError, RecursionError:
             return cls()
 
     @property

@@ -18,7 +18,7 @@ class AsyncStop:
     CancelledError into TimeoutError.
     """
 
-    def __init__(self, control: Control, task: "asyncio.Task[Any]") -> None:
+    def __init__(self, control: Control, task: asyncio.Task[Any]) -> None:
         self._control = control
         self._task = task
         self._previous_interrupt = control.interrupt

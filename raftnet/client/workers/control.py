@@ -39,7 +39,7 @@ class Control:
     # How to settle the message if this worker could not start the job.
     ending_without_start: Ending | None = None
     # Delivers the pending exception (interrupting.py, asyncstop.py). None for a job in a thread.
-    interrupt: Callable[["Control"], None] | None = None
+    interrupt: Callable[[Control], None] | None = None
     # Returns whether no signal has arrived since the job's start. Only the main thread may call it.
     has_no_signal: Callable[[], bool] | None = None
 

@@ -177,7 +177,7 @@ def check_signature(function: Function) -> None:
         return  # a wrapper object, which may report the wrapped function's signature
     try:
         signature = inspect.signature(function, follow_wrapped=False)
-    except (TypeError, ValueError):  # a built-in function has no signature
+    except TypeError, ValueError:  # a built-in function has no signature
         return
     try:
         signature.bind(None)

@@ -39,7 +39,7 @@ def add_events(queue: Queue, event: int, number: int) -> None:
     queue.events[event] += number
 
 
-def count_events(executor: "Executor", queue: Queue, event: int, number: int = 1) -> None:
+def count_events(executor: Executor, queue: Queue, event: int, number: int = 1) -> None:
     """Add `number` to the queue's count of an event, and undo that if the transaction fails."""
     add_events(queue, event, number)
     if executor.journal is not None:

@@ -154,7 +154,7 @@ class ExpiringSet(SortedSet):
         """Yield the pairs that are not compact."""
         return super().after((0,))  # from place 0 on
 
-    def batches(self, rows_max: int) -> Iterator[tuple[list["array[int]"], list[Body]]]:
+    def batches(self, rows_max: int) -> Iterator[tuple[list[array[int]], list[Body]]]:
         """Yield the compact messages in batches of up to `rows_max`, each as ([places, expiry
         times, enqueue times], bodies)."""
         runs_per_batch = rows_max // RUN_MESSAGES_MAX

@@ -24,12 +24,12 @@ _PLACES_AT_ONCE = 4_096
 _ABOVE_ALL_PLACES = 1 << 64
 
 
-def no_times() -> "Times":
+def no_times() -> Times:
     """Return the array for a new queue, in which every time is 0 (unknown)."""
     return array("Q", (0, 0))
 
 
-def time_of(times: "Times", place: int) -> int:
+def time_of(times: Times, place: int) -> int:
     """Return when the message at this place was enqueued.
 
     A stored time of 0 means that the time is unknown. A place before the first pair gets the time
@@ -51,7 +51,7 @@ class Finder:
     def __init__(self) -> None:
         self._last_index = 0
 
-    def time_of(self, times: "Times", place: int) -> int:
+    def time_of(self, times: Times, place: int) -> int:
         """Return when the message at this place was enqueued. The array has 0 for a message whose
         time is unknown, and that 0 is returned."""
         if place >= times[-2]:  # the last pair applies
@@ -63,12 +63,12 @@ class Finder:
         return times[index + 1]
 
 
-def cut(times: "Times", length: int) -> None:
+def cut(times: Times, length: int) -> None:
     """Undo all additions since the array had this length."""
     del times[length:]
 
 
-def forget(times: "Times", held: Sequence[int]) -> None:
+def forget(times: Times, held: Sequence[int]) -> None:
     """Drop the times of messages that are gone, if they make up most of the array.
 
     `held` has the places of the remaining messages. Do not call this while a transaction may still
@@ -91,7 +91,7 @@ def forget(times: "Times", held: Sequence[int]) -> None:
         times[:] = array("Q", pairs)
 
 
-def runs(times: "Times", held: Sequence[int]) -> Iterator[tuple[int, int]]:
+def runs(times: Times, held: Sequence[int]) -> Iterator[tuple[int, int]]:
     """Yield (count, time) for each run of consecutive messages with the same enqueue time.
 
     `held` has the places of the messages, in order. They are processed in chunks, and a run may
@@ -122,7 +122,7 @@ def runs(times: "Times", held: Sequence[int]) -> Iterator[tuple[int, int]]:
         yield run_count, run_ms
 
 
-def _pair_number(times: "Times", place: int) -> int:
+def _pair_number(times: Times, place: int) -> int:
     """Return the number, from 0, of the pair that applies to the message at this place."""
     # Every second number is a place. The view avoids copying them.
     with memoryview(times) as view, view[::2] as places:

@@ -91,7 +91,7 @@ class DeliveryLimits:
 
     __slots__ = ("_budget_index", "_executor", "_serve_budget", "due")
 
-    def __init__(self, executor: "Executor") -> None:
+    def __init__(self, executor: Executor) -> None:
         self._executor = executor
         self.due = DueQueues(executor.queues.by_name, first_wake, executor.throttle.stops_waiters)
         # Add `due` to the tuple of all such timer indexes, which are updated when a queue is added

@@ -37,7 +37,7 @@ class GroupsAndJobs:
 
     __slots__ = ("_executor",)
 
-    def __init__(self, executor: "Executor") -> None:
+    def __init__(self, executor: Executor) -> None:
         self._executor = executor
 
     def why_no_jobs(self, name: bytes, queue: Queue, count: int) -> bytes:

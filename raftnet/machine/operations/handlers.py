@@ -7,7 +7,6 @@ text) to refuse it.
 
 import inspect
 from collections.abc import Callable
-from typing import TypeVar
 
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
@@ -33,10 +32,9 @@ from raftnet.wire.operations import Operation
 
 Result = tuple[int, bytes]
 Prepared = tuple[int, tuple | bytes]
-Method = TypeVar("Method")
 
 
-def handles(*operations: Operation) -> Callable[[Method], Method]:
+def handles[Method](*operations: Operation) -> Callable[[Method], Method]:
     """Mark a method as the handler of these operations."""
 
     def mark(method: Method) -> Method:

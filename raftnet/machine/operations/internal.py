@@ -19,7 +19,7 @@ class InternalCommands:
 
     __slots__ = ("_executor",)
 
-    def __init__(self, executor: "Executor") -> None:
+    def __init__(self, executor: Executor) -> None:
         self._executor = executor
 
     @handles(Operation.CANCEL)

@@ -62,7 +62,7 @@ class MessageListing:
 
     __slots__ = ("_executor",)
 
-    def __init__(self, executor: "Executor") -> None:
+    def __init__(self, executor: Executor) -> None:
         self._executor = executor
 
     @handles(Operation.LIST_MESSAGES)

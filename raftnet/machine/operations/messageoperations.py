@@ -53,7 +53,7 @@ class MessageOperations:
 
     __slots__ = ("_executor",)
 
-    def __init__(self, executor: "Executor") -> None:
+    def __init__(self, executor: Executor) -> None:
         self._executor = executor
 
     @handles(Operation.CANCEL_MESSAGES, Operation.PROMOTE)

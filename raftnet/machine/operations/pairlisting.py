@@ -15,7 +15,7 @@ EncodeRow = Callable[[Cursor], bytes]  # returns b"" for a pair that is not list
 
 
 def prepare_page(
-    executor: "Executor",
+    executor: Executor,
     pairs: SortedSet,
     prefix: bytes,
     after: Cursor,

@@ -61,7 +61,7 @@ class PurgeRedrive:
 
     __slots__ = ("_config", "_deliveries", "_executor")
 
-    def __init__(self, executor: "Executor", deliveries: Deliveries) -> None:
+    def __init__(self, executor: Executor, deliveries: Deliveries) -> None:
         self._executor = executor
         self._config = executor.config
         self._deliveries = deliveries

@@ -57,7 +57,7 @@ class Receives:
 
     __slots__ = ("_executor",)
 
-    def __init__(self, executor: "Executor") -> None:
+    def __init__(self, executor: Executor) -> None:
         self._executor = executor
 
     # --- RECEIVE

@@ -45,7 +45,7 @@ class Schedules:
 
     __slots__ = ("_executor", "by_key", "by_next", "keys")
 
-    def __init__(self, executor: "Executor") -> None:
+    def __init__(self, executor: Executor) -> None:
         self._executor = executor
         self.by_key: dict[_Key, Schedule] = {}
         self.keys = SortedSet()

@@ -34,7 +34,7 @@ class Throttle:
 
     __slots__ = ("_executor", "credits", "is_on", "left")
 
-    def __init__(self, executor: "Executor") -> None:
+    def __init__(self, executor: Executor) -> None:
         self._executor = executor
         self.is_on = False
         self.left = Allowance()  # the credits that no queue has drawn yet

@@ -68,7 +68,7 @@ class Tokens:
 class TokenOperations:
     """The handlers of an executor's commands on tokens."""
 
-    def __init__(self, executor: "Executor") -> None:
+    def __init__(self, executor: Executor) -> None:
         self._executor = executor
 
     @handles(Operation.TOKEN_PUT)

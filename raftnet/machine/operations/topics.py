@@ -47,7 +47,7 @@ class Topics:
 
     __slots__ = ("_executor", "by_queue", "by_topic")
 
-    def __init__(self, executor: "Executor") -> None:
+    def __init__(self, executor: Executor) -> None:
         self._executor = executor
         self.by_topic = SortedSet()  # of (topic, queue), for listings
         self.by_queue = SortedSet()  # of (queue, topic)

@@ -36,7 +36,7 @@ class Page:
         "was_loaded",
     )
 
-    def __init__(self, load: Callable[["Page"], bytes]) -> None:
+    def __init__(self, load: Callable[[Page], bytes]) -> None:
         self.data: bytes | bytearray | None = bytearray()  # None: only in the page files
         self.ends = array("I", (0,))  # body n is data[ends[n]:ends[n + 1]]
         self.load = load  # reads `data` back from the page files

@@ -141,7 +141,7 @@ class PageStore:
         page.data = data
         return data
 
-    def _read_body(self, checksums: "array[int]", page: Page, number: int) -> bytes:
+    def _read_body(self, checksums: array[int], page: Page, number: int) -> bytes:
         """Read one body from the page files without loading its page, and verify it."""
         start, end = page.ends[number], page.ends[number + 1]
         body = self._files.read_part(page.extent, start, end - start)

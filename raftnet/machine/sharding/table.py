@@ -230,7 +230,7 @@ class Shards:
 class ShardReads:
     """The handlers of an executor's commands that read its Shards."""
 
-    def __init__(self, executor: "Executor") -> None:
+    def __init__(self, executor: Executor) -> None:
         self._executor = executor
 
     @handles(Operation.SHARDS)
@@ -279,7 +279,7 @@ class ShardReads:
         return OK, payload
 
 
-def holds_names(executor: "Executor") -> bool:
+def holds_names(executor: Executor) -> bool:
     """Return whether there is any queue, key or schedule."""
     return bool(executor.queues.by_name or executor.kv.by_key or executor.schedules.by_key)
 

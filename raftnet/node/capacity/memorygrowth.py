@@ -173,7 +173,7 @@ class Growth:
                     or self._add_takes(body, count)
                 ):
                     return True
-            except (MalformedError, LookupError, StructError):
+            except MalformedError, LookupError, StructError:
                 pass  # the other commands may still be valid
 
         self._commands_this_call = 0
@@ -208,7 +208,7 @@ class Growth:
                 self._commands_this_call += len(operations) - 1
                 for operation in operations:
                     _BY_OPERATION[operation[0]](self, operation)
-        except (MalformedError, LookupError, StructError):
+        except MalformedError, LookupError, StructError:
             # The command will be refused, so it neither adds nor removes data.
             self.brought, self.taken = data_before
             del self._undecoded_acks[acks_before:]

@@ -51,7 +51,7 @@ class TerminalHandler(logging.StreamHandler):
             else:
                 self.stream.write(f"{_CLEAR}{self._coloured(text, record.levelno)}\n{self._live}")
             self.flush()
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self.handleError(record)
 
     def _columns(self) -> int:

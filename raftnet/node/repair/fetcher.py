@@ -9,7 +9,7 @@ continue, and may be resumed earlier. A yielded 0 means the next turn of the eve
 """
 
 from collections.abc import Callable, Generator, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from raftnet.errors import ErrorCode
 from raftnet.node.state import NodeState
@@ -19,8 +19,7 @@ from raftnet.wire import requests, snapshots
 from raftnet.wire.bodies import Bodies, Wanted, decode_bodies_reply, encode_bodies
 from raftnet.wire.frames import Kind
 
-T = TypeVar("T")
-Steps = Generator[int, None, T]
+type Steps[T] = Generator[int, None, T]
 
 PART_BYTES = 256 * 1024
 POLL_MS = 20

@@ -11,7 +11,6 @@ node's clock.
 """
 
 from collections import deque
-from typing import Generic, TypeVar
 
 from raftnet.config import GatewayConfig
 from raftnet.machine.cost import OF_A_MS
@@ -19,18 +18,15 @@ from raftnet.machine.cost import OF_A_MS
 _RECHECK_MS = 5  # the shortest time between two checks whether more requests may be proposed
 _ABOUT_TO_BE_PROPOSED = -1
 
-Request = TypeVar("Request")
-Key = TypeVar("Key")
 
-
-def _count_down(counts: dict[Key, int], key: Key) -> None:
+def _count_down[Key](counts: dict[Key, int], key: Key) -> None:
     """Decrement a count, and remove it at 0."""
     counts[key] -= 1
     if not counts[key]:
         del counts[key]
 
 
-class CostlyRequests(Generic[Request]):
+class CostlyRequests[Request]:
     """The costly requests of one gateway. A request is opaque to this class.
 
     `index` is the log index of the last batch while that batch is in flight, and otherwise 0. From

@@ -23,7 +23,7 @@ def secret_paths(given: list[str] | None) -> list[str]:
     return []
 
 
-def load_security(paths: list[str], is_insecure: bool, directory: str) -> "Security | None":
+def load_security(paths: list[str], is_insecure: bool, directory: str) -> Security | None:
     """Read the secret files, and return the node's Security, or None if there are no files.
 
     Raises RaftnetError if a file cannot be used, or if there is none and the directory needs one.

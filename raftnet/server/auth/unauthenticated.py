@@ -82,7 +82,7 @@ class Stranger:
     is_free = False
 
     def __init__(
-        self, sock: socket.socket, name: str, now_ms: int, read: Callable[["Stranger"], None]
+        self, sock: socket.socket, name: str, now_ms: int, read: Callable[[Stranger], None]
     ) -> None:
         self.sock = sock
         self.name = name  # the remote address, for log messages

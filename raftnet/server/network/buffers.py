@@ -9,21 +9,18 @@ find room, and the larger a frame is, the more room it must leave for others. If
 held, idlecheck.py decides which connections are closed.
 """
 
-from typing import Generic, TypeVar
-
 from raftnet.config import MIB, WireConfig
 from raftnet.errors import ErrorCode
 from raftnet.wire.frames import HEADER_BYTES
 from raftnet.wire.requests import encode_error
 
-Client = TypeVar("Client")
 _SMALL_BYTES_MAX = 4 * 1024  # enough for a greeting, a status request or a short message
 _MEDIUM_BYTES_MAX = 512 * 1024  # a full request of raftnet's own client is half as large
 # No client needs a larger frame.
 _REQUEST_FRAME_BYTES_MAX = WireConfig().request_bytes_max + HEADER_BYTES
 
 
-class Pool(Generic[Client]):
+class Pool[Client]:
     """One half of the buffers: the bytes that are held for each client, and their total."""
 
     def __init__(self, bytes_max: int):
@@ -45,7 +42,7 @@ class Pool(Generic[Client]):
         return self.total > self.bytes_max
 
 
-class Buffers(Generic[Client]):
+class Buffers[Client]:
     """The two pools: one for incoming frames, and one for waiting answers."""
 
     def __init__(self, bytes_max: int):

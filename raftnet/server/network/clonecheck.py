@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 _READ_BYTES = 4096
 
 
-def runs_at(address: str, node_id: int, limit_s: float, security: "Security | None" = None) -> bool:
+def runs_at(address: str, node_id: int, limit_s: float, security: Security | None = None) -> bool:
     """Return whether the node `node_id` answers at `address`.
 
     `limit_s` is the timeout for connecting and for each read. Raises PinError if a node answers
@@ -33,11 +33,11 @@ def runs_at(address: str, node_id: int, limit_s: float, security: "Security | No
         if error.is_plain and security is not None and security.allows_plain:
             return runs_at(address, node_id, limit_s)  # try again without TLS
         raise
-    except (OSError, UnicodeError, RaftnetError):
+    except OSError, UnicodeError, RaftnetError:
         return False  # nothing listens there, or another program does
 
 
-def _ask_node_id(sock: socket.socket, address: str, security: "Security | None") -> int:
+def _ask_node_id(sock: socket.socket, address: str, security: Security | None) -> int:
     """Greet the node at the other end, over TLS if there is a secret, and return its id."""
     tls = None
     output = greeting.FRAME

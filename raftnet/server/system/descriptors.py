@@ -23,7 +23,7 @@ def allow_descriptors(wanted: int) -> int:
             break
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
         return limit
     return soft

@@ -70,7 +70,7 @@ class _Batch(NamedTuple):
         return Call(TIMER, self.ids, {}, options).operation(now)
 
 
-def hold(connection: Connection, calls: list[Call[Any]]) -> "Held":
+def hold(connection: Connection, calls: list[Call[Any]]) -> Held:
     """Enqueue the calls so that they do not run before `commit` is called on the result."""
     if any(call.is_unique or call.options.get("dedup") is not None for call in calls):
         raise TypeError(

@@ -51,7 +51,7 @@ _NO_CONTEXT = contextlib.nullcontext()
 _NOT_ENCODED = object()
 
 # The run whose task is executing the current code.
-active: contextvars.ContextVar["Run | None"] = contextvars.ContextVar("raftnet task", default=None)
+active: contextvars.ContextVar[Run | None] = contextvars.ContextVar("raftnet task", default=None)
 
 
 class Run:
@@ -60,7 +60,7 @@ class Run:
     `body` is the parsed message, and `app_tasks` has the app's tasks by name. With a `fault`, the
     run fails with that error instead of calling the function."""
 
-    in_process: ClassVar[set["Run"]] = set()  # the runs that have not ended
+    in_process: ClassVar[set[Run]] = set()  # the runs that have not ended
 
     def __init__(
         self,
@@ -119,7 +119,7 @@ class Run:
         self.is_preparing = False
 
     @property
-    def loops(self) -> "Loops":
+    def loops(self) -> Loops:
         """The schedulers of the run's async steps and waits, created on first use."""
         # Several threads may append at once. They all get the first item, without a lock.
         if not self._loops:
@@ -158,7 +158,7 @@ class Run:
 
     # --- calling the function
 
-    def call(self, event_loop: Callable[[], "AbstractEventLoop"] | None = None) -> object:
+    def call(self, event_loop: Callable[[], AbstractEventLoop] | None = None) -> object:
         """Run a plain task. Returns the result if the pool has to acknowledge the message.
 
         `event_loop` returns the worker's loop, in case the function returns a coroutine."""
@@ -259,7 +259,7 @@ class Run:
         return interruptibly(self.task.function, *self._args, **self._kwargs)
 
     def _run_coroutine(
-        self, coroutine: Awaitable[Any], event_loop: Callable[[], "AbstractEventLoop"] | None
+        self, coroutine: Awaitable[Any], event_loop: Callable[[], AbstractEventLoop] | None
     ) -> object:
         """Run the coroutine that a plain task has returned, and return its result."""
         loop = None
@@ -363,9 +363,7 @@ class Run:
         return Cause.RAISED
 
 
-def _run_on_loop(
-    coroutine: Coroutine[Any, Any, object], loop: "AbstractEventLoop | None"
-) -> object:
+def _run_on_loop(coroutine: Coroutine[Any, Any, object], loop: AbstractEventLoop | None) -> object:
     """Run a coroutine on the worker's loop, which may be running in another thread."""
     import asyncio
 

@@ -32,7 +32,7 @@ class Mode(NamedTuple):
     self_type: Any = None  # the record that typing.Self stands for
 
     @property
-    def basic(self) -> "Mode":
+    def basic(self) -> Mode:
         """The mode that converts in the same direction by the basic rules, with no options."""
         return Mode(self.writing, extended=False)
 

@@ -57,7 +57,7 @@ def field_form(annotation: Any) -> Form | None:
         return None
     try:
         adapter = sys.modules["pydantic"].TypeAdapter(annotation)
-    except (AttributeError, TypeError, RuntimeError):  # pydantic 1, or a type without a schema
+    except AttributeError, TypeError, RuntimeError:  # pydantic 1, or a type without a schema
         return None
     # Refuse pydantic's ImportString, with which a message could make the worker import any module.
     if "import_string" in repr(adapter.core_schema):

@@ -22,7 +22,7 @@ import time as real_time
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import Any
 
 from raftnet.client import Cancelled, Client, LeasedMessage, Listed, MalformedError
 from raftnet.client.values.arguments import flag
@@ -43,8 +43,6 @@ from raftnet.tasks.running import builtin
 from raftnet.tasks.testing.memory import NO_LIMIT, MemoryClient
 from raftnet.tasks.workflows.checkpoints import TaskError
 from raftnet.wire.reservedkeys import JobKeys
-
-Result = TypeVar("Result")
 
 _LEASE_S = 60
 
@@ -87,7 +85,7 @@ class TestCluster(Connection):
         """Store a job's progress at once."""
         reporting.write([report])
 
-    def run_loop(self, function: Callable[[], Result]) -> Result:
+    def run_loop[Result](self, function: Callable[[], Result]) -> Result:
         """Call a function that runs an event loop. Its Django queries run in the test's thread."""
         if "django.db" not in sys.modules:
             return function()
@@ -108,7 +106,7 @@ class TestCluster(Connection):
         self._interruptions[place] += 1
         return self._interruptions[place] == 1
 
-    async def awaited(self, request: Callable[[Client], Result]) -> Result:
+    async def awaited[Result](self, request: Callable[[Client], Result]) -> Result:
         return request(self._memory)
 
     def enqueued(self) -> None:

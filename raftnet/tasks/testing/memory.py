@@ -15,7 +15,7 @@ import math
 import threading
 import weakref
 from collections.abc import Callable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 from raftnet.client import (
     EntryKind,
@@ -42,8 +42,6 @@ from raftnet.tasks.testing.queues import RUN_FIRST, MemoryQueue
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.operations import STATE_VERSION
-
-AnyLock = TypeVar("AnyLock", bound=MemoryLock)
 
 NO_LIMIT = 0xFFFF_FFFF  # the largest number of messages that `inspect` can be asked for
 _CANNOT_WAIT = f"nothing can arrive while a test waits: {RUN_FIRST}"
@@ -80,7 +78,7 @@ class MemoryClient(OfflineClient):
     ) -> Leadership:
         return self._renewed(MemoryLeadership(self, key, ttl_s, wait_s))
 
-    def _renewed(self, lock: AnyLock) -> AnyLock:
+    def _renewed[AnyLock: MemoryLock](self, lock: AnyLock) -> AnyLock:
         with self._machine_lock:
             self._locks.add(lock)
         return lock

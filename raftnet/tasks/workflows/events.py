@@ -180,7 +180,7 @@ class Inbox:
                 put(event_key, _CONSUMED),
                 when={"kv": event_key, "absent": True},
             )
-        except (TaskError, Conflict):
+        except TaskError, Conflict:
             # TaskError: the value still does not fit. Conflict: a new event has just arrived, and
             # the next check takes that one instead.
             return pending

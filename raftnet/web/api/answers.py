@@ -144,7 +144,7 @@ def name_text(name: bytes, safe: str = "") -> str:
     return _DOT_SEGMENTS.sub(lambda match: match[0].replace("/", "%2F"), "".join(parts))
 
 
-async def json_list(pages: AsyncIterator[list[dict]]) -> AsyncGenerator[bytes, None]:
+async def json_list(pages: AsyncIterator[list[dict]]) -> AsyncGenerator[bytes]:
     """Yield one JSON list of the objects of all pages, in one piece per page and a final one."""
     prefix = "["
     async for page in pages:
@@ -158,7 +158,7 @@ async def json_list(pages: AsyncIterator[list[dict]]) -> AsyncGenerator[bytes, N
         yield b"]\n"
 
 
-async def pieces(found: AsyncGenerator[bytes, None], content_type: str) -> Response:
+async def pieces(found: AsyncGenerator[bytes], content_type: str) -> Response:
     """Return a response whose body is all pieces that `found` yields.
 
     A body of fewer than _FIRST_PIECES pieces is sent whole, and a longer one is streamed. If the
@@ -180,7 +180,7 @@ async def pieces(found: AsyncGenerator[bytes, None], content_type: str) -> Respo
     return Response(200, all_pieces(), headers)
 
 
-async def _first_pieces(source: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
+async def _first_pieces(source: AsyncGenerator[bytes]) -> AsyncIterator[bytes]:
     """Yield up to _FIRST_PIECES pieces, and leave the others in `source`."""
     for _ in range(_FIRST_PIECES):
         try:

@@ -52,7 +52,7 @@ Messages = list[AsyncLeasedMessage]
 class Delivery:
     """Keeps the messages of one response leased until it is known whether the response arrived."""
 
-    def __init__(self, acks: "Acks", messages: Messages) -> None:
+    def __init__(self, acks: Acks, messages: Messages) -> None:
         self._acks = acks
         self._messages = messages
         self._extending: asyncio.Task[None] | None = None

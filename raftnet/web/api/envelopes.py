@@ -9,14 +9,11 @@ so the stored bytes never change.
 """
 
 from collections.abc import Iterable
-from typing import TypeVar
 
 from raftnet.client.values.messages import Message
 from raftnet.wire.envelope import MARK, unwrap
 from raftnet.wire.listings import Listed
 from raftnet.wire.queueresults import Inspected
-
-_Inspected = TypeVar("_Inspected", bound=Inspected)
 
 
 def strip_envelopes(messages: Iterable[Message]) -> None:
@@ -26,7 +23,7 @@ def strip_envelopes(messages: Iterable[Message]) -> None:
             message.data = unwrap(message.data).body
 
 
-def without_envelope(message: _Inspected) -> _Inspected:
+def without_envelope[AnyInspected: Inspected](message: AnyInspected) -> AnyInspected:
     """Return an inspected message with only its body."""
     stored = message.message
     if not stored.startswith(MARK):
@@ -39,7 +36,7 @@ def without_envelope(message: _Inspected) -> _Inspected:
     return stripped
 
 
-def with_data(message: _Inspected, data: bytes) -> _Inspected:
+def with_data[AnyInspected: Inspected](message: AnyInspected, data: bytes) -> AnyInspected:
     """Return a copy of an inspected message with `data` in place of its stored bytes."""
     copy = message._replace(message=data)
     # `_replace` copies only the tuple's fields, but a subclass also has instance attributes.

@@ -145,7 +145,7 @@ async def _time_left_ms(call: Call, key: bytes, item: KeyItem) -> int | None:
     try:
         async with asyncio.timeout(_TTL_TIMEOUT_S):
             return await call.client.kv_time_left_ms(key, item)
-    except (RaftnetError, TimeoutError):
+    except RaftnetError, TimeoutError:
         return None
 
 

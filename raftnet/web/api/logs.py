@@ -50,7 +50,7 @@ async def _pages(entries: AsyncIterator[Entry]) -> AsyncIterator[list[tuple[Entr
     yield page
 
 
-async def _text_pieces(entries: AsyncIterator[Entry]) -> AsyncGenerator[bytes, None]:
+async def _text_pieces(entries: AsyncIterator[Entry]) -> AsyncGenerator[bytes]:
     async for page in _pages(entries):
         yield _page_text(page).encode()
 

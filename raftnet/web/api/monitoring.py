@@ -46,7 +46,7 @@ async def metrics(call: Call) -> Response:
     return await answers.pieces(_encoded(pieces), CONTENT_TYPE)
 
 
-async def _encoded(pieces: Iterator[str]) -> AsyncGenerator[bytes, None]:
+async def _encoded(pieces: Iterator[str]) -> AsyncGenerator[bytes]:
     for piece in pieces:
         yield piece.encode()
 

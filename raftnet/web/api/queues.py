@@ -192,7 +192,7 @@ async def _object_pages(pages: AsyncIterator[calls.Names]) -> AsyncIterator[list
         ]
 
 
-async def _text_pieces(pages: AsyncIterator[calls.Names]) -> AsyncGenerator[bytes, None]:
+async def _text_pieces(pages: AsyncIterator[calls.Names]) -> AsyncGenerator[bytes]:
     """Yield each page of queues as text, with a name and a count on each line."""
     async for page in pages:
         yield "".join([f"{answers.name_text(name)}\t{count}\n" for name, count in page]).encode()

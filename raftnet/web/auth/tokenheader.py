@@ -56,7 +56,7 @@ def token_of(head: Request) -> str:
             _, credential = read_url(token)
             return credential.token
         read_token(token)  # only to check its format
-    except (ValueError, MalformedError):
+    except ValueError, MalformedError:
         raise unauthorized(
             head, f"malformed token (expected a name, a dot and 48 hex digits): {_HOW}"
         ) from None

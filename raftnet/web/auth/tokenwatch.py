@@ -197,7 +197,7 @@ class TokenWatch:
                         self._is_refused = True
             except TimeoutError:
                 return  # an idle connection can die unnoticed, so the caller renews it
-            except (OSError, RaftnetError):
+            except OSError, RaftnetError:
                 pass
         # Whatever ended the connection, this node no longer counts as accepting the token.
         self._record_outcome(connection.address, ConnectionError)

@@ -9,7 +9,7 @@ each of the caller's own items. A lease has no real items, so it passes one None
 """
 
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from raftnet.client.aio import receiving
 from raftnet.client.aio.client import AsyncClient
@@ -26,7 +26,6 @@ BYTES_MAX = 4 * 1024  # the largest message that is joined; a larger one would g
 POLLS_BETWEEN_TRIES = 32  # see `_lease_joined`
 
 Receipt = tuple[int, int]  # message id and delivery
-_Taken = TypeVar("_Taken")
 
 
 class Destination(NamedTuple):
@@ -152,14 +151,14 @@ class JoinedCommands:
         work after the lease has expired, until the message is delivered again."""
         return self._lease_joined(self._receive_joiner, self._receive, source, count, wait_s)
 
-    async def _lease_joined(
+    async def _lease_joined[Taken](
         self,
-        joiner: Joiner[Source, None, _Taken],
-        send: Callable[[Source, list[None], float], Awaitable[list[_Taken]]],
+        joiner: Joiner[Source, None, Taken],
+        send: Callable[[Source, list[None], float], Awaitable[list[Taken]]],
         source: Source,
         count: int,
         wait_s: float,
-    ) -> list[_Taken]:
+    ) -> list[Taken]:
         """Lease up to `count` messages, joined by `joiner` if possible, or else alone with `send`.
 
         A command that waits for messages cannot be shared. So a long poll first tries a joined

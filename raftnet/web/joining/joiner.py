@@ -12,19 +12,14 @@ import asyncio
 import copy
 from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 from raftnet.errors import ErrorCode, RefusedError
 
 ITEMS_MAX = 128  # in a joined command; more would gain little
 
-Key = TypeVar("Key", bound=Hashable)
-Item = TypeVar("Item")
-Result = TypeVar("Result")
-
 
 @dataclass(slots=True)
-class _Call(Generic[Item, Result]):
+class _Call[Item, Result]:
     """One caller's part of a batch."""
 
     items: list[Item]
@@ -32,7 +27,7 @@ class _Call(Generic[Item, Result]):
 
 
 @dataclass(slots=True)
-class _Batch(Generic[Item, Result]):
+class _Batch[Item, Result]:
     """The calls that share a command. The batch has its own task to send the command, so that it
     depends on none of the callers."""
 
@@ -41,7 +36,7 @@ class _Batch(Generic[Item, Result]):
     task: asyncio.Task[None] = field(init=False)
 
 
-class Joiner(Generic[Key, Item, Result]):
+class Joiner[Key: Hashable, Item, Result]:
     """Joins calls with equal keys.
 
     `send` sends one command, and returns a result for each item, in order. Only a lease, whose

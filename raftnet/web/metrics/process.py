@@ -12,7 +12,7 @@ def resident_memory_bytes() -> int | None:
     """Return the size of the process's resident memory."""
     try:
         pages = int((_PROC / "statm").read_text().split()[1])  # the second field is the RSS
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return None
     return pages * os.sysconf("SC_PAGE_SIZE")
 

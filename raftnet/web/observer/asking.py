@@ -120,7 +120,7 @@ class Asking:
         try:
             async with asyncio.timeout(self.limit_s(address)):
                 return await shardmap.local_view(self._client, address)
-        except (RaftnetError, TimeoutError):
+        except RaftnetError, TimeoutError:
             return None
 
     async def reason(self, address: str) -> str:

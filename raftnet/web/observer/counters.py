@@ -68,7 +68,7 @@ class Counters:
             return self.queues.get(name, _NEW_QUEUE)
         return self.queues.get(name)
 
-    def continues(self, earlier: "Counters") -> bool:
+    def continues(self, earlier: Counters) -> bool:
         """Return whether rates can be computed from an earlier scan to this one: both have the same
         source, and they are not too far apart."""
         return self.source == earlier.source and 0 < self.at - earlier.at <= GAP_S_MAX

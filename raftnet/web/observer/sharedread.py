@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from math import inf
-from typing import Generic, TypeVar
 
 from raftnet.client.core.clocks import clock
 from raftnet.errors import RaftnetError
@@ -11,10 +10,9 @@ from raftnet.web.http.messages import Problem
 
 _PAUSE_FACTOR = 20  # the pause after a read, as a multiple of its duration
 _FRESH_S = 0.9  # a little less than the time between two requests of a dashboard
-Value = TypeVar("Value")
 
 
-class SharedRead(Generic[Value]):
+class SharedRead[Value]:
     """A read whose result all callers share. The result is the value, or a text that says why there
     is none.
 

@@ -25,7 +25,7 @@ class Period:
         self._watched = rings.watched(step, self._now)  # the watched fraction of each step
 
     @classmethod
-    def of_span(cls, rings: Rings, span_s: int) -> "Period":
+    def of_span(cls, rings: Rings, span_s: int) -> Period:
         """Return the shortest period that covers `span_s` seconds, or else the longest one."""
         for step in STEPS:
             if step * POINTS >= span_s:

@@ -15,7 +15,6 @@ import asyncio
 import time
 from collections import Counter
 from collections.abc import Awaitable, Mapping
-from typing import TypeVar
 
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.calls.jobdetails import unstarted_of, waits_of
@@ -59,10 +58,9 @@ from raftnet.wire.queueresults import Bound, Description, Inspected
 from raftnet.wire.reservedkeys import JobKeys
 
 _SHOWN = 25  # messages per page
-_T = TypeVar("_T")
 
 
-async def _if_supported(listing: Awaitable[_T]) -> _T | None:
+async def _if_supported[T](listing: Awaitable[T]) -> T | None:
     """Return the listing's result, or None if a node is too old for it."""
     try:
         return await listing

@@ -70,7 +70,7 @@ class Stream:
         # If another cluster replaces this one, this future gets the message for the process's exit.
         self.replaced: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
-    def of_shard(self, observer: Observer) -> "Stream":
+    def of_shard(self, observer: Observer) -> Stream:
         """Return a stream with the same settings for another shard of the store, which `observer`
         polls. Its plots are kept in memory only."""
         return Stream(observer, None, self.is_read_only, bool(self._login), self._other_shards)
@@ -198,7 +198,7 @@ class Stream:
             self._encoded_changes[number] = event
         return event
 
-    async def follow(self) -> AsyncGenerator[bytes, None]:
+    async def follow(self) -> AsyncGenerator[bytes]:
         """Yield the server-sent events for one watcher: the first moment in full, and then the
         changes."""
         self._watchers += 1

@@ -39,7 +39,7 @@ async def _figures(call: Call, shard: int) -> Figures:
         assert stream is not None
         async with asyncio.timeout(2 * _WAIT_S):  # to find the leader, and then to read from it
             return await service.observer.figures(await stream.leader(), _WAIT_S)
-    except (Problem, TimeoutError):
+    except Problem, TimeoutError:
         return Figures(gaps=[gap(shard, "no leader answers")])
 
 

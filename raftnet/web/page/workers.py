@@ -242,7 +242,7 @@ class Survey:
                 return "busy"
         return "absent"
 
-    def merged(self, wider: "Survey") -> "Survey":
+    def merged(self, wider: Survey) -> Survey:
         """Return a copy of this survey, with the consumers and queues of `wider` added. `wider`
         covers more queues. If both have data for a queue, this survey's data is used."""
         both = copy.copy(self)

@@ -144,7 +144,7 @@ async def cancel_task(call: Call) -> Object:
     handle = call.fields.required("TaskHandle", str)
     try:
         arn = read_fields(base64.b64decode(handle, validate=True)).required("sourceArn", str)
-    except (ValueError, SqsError):
+    except ValueError, SqsError:
         raise invalid(
             f"{shown(handle)} is not a task handle: use the TaskHandle that "
             "StartMessageMoveTask returned"

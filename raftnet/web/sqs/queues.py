@@ -47,7 +47,7 @@ _REPORTED = (
     "LastModifiedTimestamp",
     "QueueArn",
 )
-_Pages = AsyncGenerator[list[bytes], None]
+_Pages = AsyncGenerator[list[bytes]]
 
 
 async def create_queue(call: Call) -> Object:

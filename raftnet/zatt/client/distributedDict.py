@@ -39,7 +39,7 @@ def _stored_name_or_none(key: Any) -> bytes | None:
     """Return the name under which a key is stored, or None if the dictionary cannot hold it."""
     try:
         return stored.key_name(key)
-    except (TypeError, OverflowError, UnicodeEncodeError, MalformedError):
+    except TypeError, OverflowError, UnicodeEncodeError, MalformedError:
         hash(key)  # raises TypeError for an unhashable key such as a list, as any dict does
         return None
 

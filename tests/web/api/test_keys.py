@@ -146,7 +146,7 @@ class WaitingTest(ApiCase):
         await super().asyncSetUp()
         await self.ask("DELETE", "/kv/k")
 
-    async def waiting(self, target: str, **headers: str) -> "asyncio.Task[Answered]":
+    async def waiting(self, target: str, **headers: str) -> asyncio.Task[Answered]:
         """One that is under way for a while."""
         task = asyncio.create_task(self.get(target, **headers))
         await asyncio.sleep(0.05)

@@ -245,7 +245,7 @@ class ErrorsTest(ApiCase):
             self.assertIn("is redelivered when the lease expires", answer.detail)
 
     async def test_the_leader_is_lost_in_the_middle_of_a_list(self) -> None:
-        async def pieces() -> AsyncGenerator[bytes, None]:
+        async def pieces() -> AsyncGenerator[bytes]:
             for _ in range(5):
                 yield b"x"
             raise NoAnswerError("nobody leads", True)

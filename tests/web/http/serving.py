@@ -66,7 +66,7 @@ class Peer:
 @contextlib.asynccontextmanager
 async def serving(
     begin: Callable[[Request], Work] = begin_echo, limits: Limits | None = None, wrap=None
-) -> AsyncIterator["Served"]:
+) -> AsyncIterator[Served]:
     """A server that is closed at the end of the block."""
     async with asyncio.timeout(LIMIT_S):
         served = Served(HttpServer(begin, limits, wrap))

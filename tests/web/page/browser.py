@@ -92,7 +92,7 @@ class Browser:
         try:
             self.call("Browser.close")
             self._process.wait(_WAIT_S)
-        except (AssertionError, OSError, subprocess.TimeoutExpired):
+        except AssertionError, OSError, subprocess.TimeoutExpired:
             os.killpg(self._process.pid, 9)  # a session of its own, made above
             self._process.wait()
         os.close(self._in)
@@ -140,7 +140,7 @@ class Browser:
 
     def open(
         self, url: str = "about:blank", width: int = 1440, height: int = 900, window: bool = False
-    ) -> "Page":
+    ) -> Page:
         """A new tab, which hides the others; or a window, which does not."""
         target = self.call("Target.createTarget", url="about:blank", newWindow=window)["targetId"]
         session = self.call("Target.attachToTarget", targetId=target, flatten=True)["sessionId"]

@@ -67,7 +67,7 @@ class _Shard(SimulatedCluster):
     """A cluster without clients of its own. `machine` has applied all committed entries."""
 
     def __init__(
-        self, store: "SimulatedStore", number: int, count: int, profile: Profile, tiny_pages: bool
+        self, store: SimulatedStore, number: int, count: int, profile: Profile, tiny_pages: bool
     ) -> None:
         self._store, self.number = store, number
         super().__init__(

@@ -28,7 +28,7 @@ class Lease:
     waits: bool  # whether the request waits for a message if the queue has none
     removed: int  # how many jobs had left the pool when the lease was created
     is_extra: bool = False  # whether the messages become extras (see prefetching.py)
-    partner: "Settle | None" = None  # the acknowledgement that directly follows a waiting lease
+    partner: Settle | None = None  # the acknowledgement that directly follows a waiting lease
 
 
 @dataclass(slots=True, eq=False)

@@ -71,13 +71,13 @@ class Worker:
 
     jobs_left: float  # how many more jobs the worker may be given; may be infinite
     jobs_taken: int = 0  # how many jobs it has been given so far
-    jobs: dict[int, "Job"] = field(default_factory=dict)  # its current jobs, by delivery number
+    jobs: dict[int, Job] = field(default_factory=dict)  # its current jobs, by delivery number
     probed_until: float = math.inf  # its deadline for naming the job that blocks its event loop
     is_killed: bool = False
-    suspects: set["Job"] = field(default_factory=set)  # its jobs that may have caused a crash
+    suspects: set[Job] = field(default_factory=set)  # its jobs that may have caused a crash
     # Its cancelled jobs, and its suspects that run alone. While there are any, the worker gets no
     # new job, because the worker may soon be killed or crash.
-    closed_by: set["Job"] = field(default_factory=set)
+    closed_by: set[Job] = field(default_factory=set)
 
 
 @dataclass(slots=True, eq=False)

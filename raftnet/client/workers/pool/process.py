@@ -38,7 +38,7 @@ class WorkerProcess(asyncio.BufferedProtocol):
     socket. `on_report` is called with each of its reports except Loaded."""
 
     def __init__(
-        self, startup: Startup, jobs_max: float, on_report: Callable[["WorkerProcess", Any], None]
+        self, startup: Startup, jobs_max: float, on_report: Callable[[WorkerProcess, Any], None]
     ) -> None:
         self.worker = Worker(jobs_max)  # the core's record of this process
         self.pid = 0

@@ -142,7 +142,7 @@ def kill_group(process: Spawned) -> None:
     """Kill the process and all members of its group."""
     try:
         os.killpg(process.pid, signal.SIGKILL)
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         # Windows has no killpg. Elsewhere, the group is empty or does not exist yet.
         with contextlib.suppress(OSError):
             process.kill()

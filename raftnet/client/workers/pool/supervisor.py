@@ -354,7 +354,7 @@ class Supervisor:
         watching = asyncio.create_task(self._report_slow_start(process))
         try:
             await process.start(self._options.start_limit_s)
-        except (WorkerDiedError, MalformedError):
+        except WorkerDiedError, MalformedError:
             self._processes.remove(process)
             if self._stopping.is_set():
                 return False

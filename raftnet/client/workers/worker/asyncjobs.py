@@ -142,7 +142,7 @@ class AsyncJobs:
             try:
                 self.loop.run_forever()
                 return
-            except (SystemExit, KeyboardInterrupt):
+            except SystemExit, KeyboardInterrupt:
                 # asyncio stops the loop if a task raises one of these. Only the job that awaits the
                 # task should fail, so the loop is started again. A job's forked child does exit.
                 if self._channel.is_forked:

@@ -131,7 +131,7 @@ class Runner:
         if self._signal_counter is not None:
             self._signal_counter.close()
 
-    def _get_async_jobs(self) -> "AsyncJobs":
+    def _get_async_jobs(self) -> AsyncJobs:
         """Return the process's AsyncJobs. The first call creates it, with its event loop."""
         if self._async_jobs is None:
             # Imported late, because asyncio is slow to load.

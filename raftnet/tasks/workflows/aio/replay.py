@@ -29,18 +29,16 @@ import heapq
 import itertools
 import math
 from collections import deque
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from raftnet.client.values.storedsteps import Entries
 from raftnet.tasks.workflows.runstate import TIME
-
-Call = TypeVar("Call")  # the scheduler's object for a blocked call
 
 _STEP = "step "  # the prefix of a step's key
 _RANK_WITHOUT_TIME = -1  # workers of 0.1.0 store steps without `time` entries
 
 
-class _KnownCall(NamedTuple, Generic[Call]):
+class _KnownCall[Call](NamedTuple):
     """An item of a heap. Items sort by rank, and then by the order in which they were added."""
 
     rank: int
@@ -49,7 +47,7 @@ class _KnownCall(NamedTuple, Generic[Call]):
     call: Call
 
 
-class Replay(Generic[Call]):
+class Replay[Call]:
     """Holds blocked calls until it is their turn.
 
     `reached` has the keys of the calls that this run has made. The run keeps adding to it.

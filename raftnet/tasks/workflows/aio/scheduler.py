@@ -235,7 +235,7 @@ class Scheduler:
             await self._branches.settle()
             try:
                 await self._decide()
-            except (asyncio.CancelledError, GeneratorExit):
+            except asyncio.CancelledError, GeneratorExit:
                 raise
             except BaseException as error:  # noqa: BLE001  # the blocked calls raise it
                 for call in list(self._blocked.values()):
