@@ -19,6 +19,7 @@ DOCUMENTS = {
     "switching/celery.md": "needs Celery: celery/long_manual.py runs it",
     "switching/sqs.md": "needs the SDKs: web/sqs/long_with_{examples,celery}.py run it",
     "tasks/django.md": "needs Django: tasks/long_django.py and systems/long_frameworks.py run it",
+    "troubleshooting/recovery.md": "needs the cluster of install.md: test_operating.py runs it",
     "tutorial.md": "needs an installed wheel: long_tutorial.py runs it",
 }
 BLOCKS = {

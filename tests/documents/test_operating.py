@@ -14,7 +14,7 @@ from tests.support import forks
 setUpModule = forks.instead_of_starts
 
 FOLDER = "raftnet/docs/operating"
-PAGES = ("web.md", "nodes.md", "backup.md", "upgrade.md")
+PAGES = ("web.md", "nodes.md", "backup.md", "upgrade.md", "../troubleshooting/recovery.md")
 SKIPPED = (*BLOCKS, "/opt/raftnet/bin/pip install")  # tests/upgrade/long_wheel.py runs the last
 
 

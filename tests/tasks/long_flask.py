@@ -1,4 +1,4 @@
-"""The recipe of tasks/flask-fastapi.md for Flask and SQLAlchemy, with the real libraries and SQLite.
+"""The recipe of tasks/flask-fastapi.md for Flask and SQLAlchemy, with the real libraries.
 
 python -m unittest tests.tasks.long_flask
 """

@@ -1,4 +1,4 @@
-"""The rules of alerts.yaml and monitoring.md's configuration, evaluated by Prometheus's own promtool.
+"""The rules of alerts.yaml and monitoring.md's configuration, checked by Prometheus's promtool.
 
 `python3 -m unittest tests.web.long_alerts`, with promtool on the PATH; .ci/run does that.
 """

@@ -158,10 +158,10 @@ def leases(client: Client, arguments: argparse.Namespace, output: Output) -> int
     argument("--dedup-window", metavar="TIME", type=kinds.ttl,
              help="how long the ids of enqueue --dedup are remembered (0: no deduplication; "
              "default: 5m)"),
-    argument("--backoff", metavar="TIME", type=kinds.delay, help="retry delay of nack --backoff "
+    argument("--backoff", metavar="TIME", type=kinds.delay, help="retry delay of a failed job "
              "after the first delivery; it doubles with each further delivery (default: 1s)"),
     argument("--backoff-max", metavar="TIME", type=kinds.delay,
-             help="maximum retry delay of nack --backoff (default: 10m)"),
+             help="maximum retry delay of a failed job (default: 10m)"),
     argument("--expired", type=str.lower, choices=WORDS["expired"], help="action when a message "
              "expires: dead-letter moves it to the queue set with --dead-letter, or drops it if "
              "none is set; drop always drops it (default: dead-letter)"),
