@@ -21,20 +21,23 @@ jobs:
     # The gate installs Debian's packages as root. Its tests create network and mount namespaces,
     # and need an init process that reaps the children of killed nodes.
     container: &container
-      image: debian:12
+      image: python:3.15-bookworm
       options: --privileged --init
     steps: &steps
-      - name: Install Python, git and the system's tools
+      - name: Install the system's tools
         run: |
           apt-get update
           apt-get install --yes --no-install-recommends \
-            ca-certificates curl git iproute2 openssl procps python3 python3-venv tzdata
+            ca-certificates curl git iproute2 openssl procps tzdata
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the upgrade tests run the released commits
           persist-credentials: false
-      - name: Install micromamba, with which the gate installs the newest Python
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
+      - name: Install micromamba, with which the gate installs the oldest supported Python
         uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

@@ -8,6 +8,7 @@ import signal
 import threading
 import time
 import unittest
+import warnings
 from unittest import mock
 
 from raftnet.client import (
@@ -281,7 +282,8 @@ class LoopTest(ConsumerCase):
     def test_a_child_leaves_the_parents_messages_alone(self) -> None:
         messages = iter(self.queue.consume())
         next(messages)
-        pid = os.fork()
+        with warnings.catch_warnings(action="ignore"):  # Python warns of a fork beside threads
+            pid = os.fork()
         if not pid:
             try:
                 messages.close()  # as a child that leaves the loop

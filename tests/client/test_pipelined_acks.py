@@ -7,6 +7,7 @@ import sys
 import threading
 import time
 import unittest
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
@@ -390,7 +391,8 @@ class BlockingTest(PipelineCase):
         messages, _ = self.at("3")
         self.gate.close()
         next(messages)
-        pid = os.fork()
+        with warnings.catch_warnings(action="ignore"):  # Python warns of a fork beside threads
+            pid = os.fork()
         if not pid:
             try:
                 self.queue.size()

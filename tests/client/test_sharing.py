@@ -43,7 +43,8 @@ class SharingTest(unittest.TestCase):
 
     def child(self, work) -> int:
         """Perform it in a forked child; its process id. The child ends with 0 where it is true."""
-        pid = os.fork()
+        with warnings.catch_warnings(action="ignore"):  # Python warns of a fork beside threads
+            pid = os.fork()
         if pid:
             return pid
         status = 1

@@ -2,7 +2,7 @@
 
     python -m tests.hosts.long_hosts [--commit COMMIT] [--cluster KIND] HOST...
 
-table.py has the hosts, and verdict.py the checks. Needs Linux, Django, django-tasks and Celery;
+table.py has the hosts, and verdict.py the checks. Needs Linux, Django and Celery;
 .ci/run and `.ci/measure hosts` install them. `--commit 9d3394ca uwsgi uvicorn` shows two failures.
 """
 

@@ -1,7 +1,7 @@
 """The hosts, and their command lines. They run in a folder with the files of application/.
 
-Programs from PyPI must be installed beside this Python, and Debian's must be in PATH. The variable
-MOD_WSGI is the path of Debian's mod_wsgi.so.
+Programs from PyPI must be installed beside this Python, and Apache must be in PATH. The variable
+MOD_WSGI is the path of a mod_wsgi.so that was built for this Python.
 """
 
 from typing import NamedTuple
@@ -43,9 +43,6 @@ HOSTS = {
     "uwsgi-lazy-harakiri": Host(
         f"pyuwsgi {_UWSGI} --lazy-apps --harakiri 120", kills_hung_workers=True
     ),
-    "uwsgi-debian": Host(
-        f"uwsgi_python3 {_UWSGI} --enable-threads --pythonpath {{libraries}}", preloads=True
-    ),
     "gunicorn-sync": Host(_GUNICORN, preloads=True),
     "gunicorn-gthread": Host(f"{_GUNICORN} --threads 4", preloads=True),
     # gunicorn applies gevent's monkey patch after the fork, unless its configuration does so.
@@ -71,7 +68,6 @@ HOSTS = {
         preloads=True,
         build="pyinstaller daemon.py --paths . --log-level WARN "
         "--hidden-import raftnet.tasks.django "
-        "--collect-submodules celery --collect-submodules kombu "
-        "--collect-submodules django_tasks --copy-metadata django-tasks",
+        "--collect-submodules celery --collect-submodules kombu",
     ),
 }

@@ -1,5 +1,5 @@
 """The backend for django.tasks with real Django: in app.testing(), and on a node with a prefixed
-token. .ci/run uses Django 5.2 with django-tasks, and .ci/measure Django 6."""
+token. .ci/run uses Django 6, and .ci/measure Django 5.2 with django-tasks."""
 
 import asyncio
 import os

@@ -27,8 +27,11 @@ class Transport(sentry_sdk.transport.Transport):
 sentry_sdk.init(dsn="http://key@127.0.0.1/1", transport=Transport)
 """
 TASKS = """
-import asyncio, os, sentry_sdk, time
-from django_tasks import task
+import asyncio, django, os, sentry_sdk, time
+if django.VERSION >= (6,):
+    from django.tasks import task
+else:
+    from django_tasks import task
 from raftnet.tasks import Reject, Retry, asleep, current, sleep
 from raftnet.tasks.django import app
 

@@ -1,7 +1,7 @@
 # One image for nodes, the web process, worker pools and commands. At the top of the checkout, run:
 #   docker build --tag raftnet --file tools/deploy/Dockerfile .
-# To choose another version of Python, add: --build-arg PYTHON=3.12
-ARG PYTHON=3.13
+# To choose another version of Python, add: --build-arg PYTHON=3.14
+ARG PYTHON=3.15
 FROM python:${PYTHON}-slim
 COPY pyproject.toml README.md protocol.md /source/
 COPY .ci/packagebuild.py /source/.ci/

@@ -22,18 +22,11 @@ TTL_S = 30
 HOLD_S = 0.005
 
 settings.configure(
-    # django-tasks imports the admin site, and gevent's monkey patch fails if that is not installed.
-    INSTALLED_APPS=[
-        "django.contrib.admin",
-        "django.contrib.auth",
-        "django.contrib.contenttypes",
-        "django_tasks",
-    ],
     TASKS={"default": {"BACKEND": "raftnet.tasks.django.Backend", "QUEUES": ["shop.django"]}},
 )
 django.setup()
 
-from django_tasks import task  # it reads the settings
+from django.tasks import task  # it reads the settings
 
 client = raftnet.Client()
 app = raftnet.App("shop.app")
