@@ -13,11 +13,11 @@ from raftnet.cli.exitstatus import (DONE, INTERRUPTED, NO_ANSWER, NOTHING_THERE,
 from raftnet.cli.lines.following import MOMENT_S, ask_again
 from raftnet.cli.lines.lineplace import LinePlace
 from raftnet.cli.output import Output
+from raftnet.client.calls.prefixes import OUTSIDE_PREFIX
 from raftnet.client.client import Client
 from raftnet.client.core.authentication import is_unauthenticated
 from raftnet.client.core.endpoint import SERVERS_DEFAULT
 from raftnet.client.core.unreachable import CHECK_ADDRESSES, START_CLUSTER
-from raftnet.client.values.statuses import OUTSIDE_PREFIX
 from raftnet.errors import (ErrorCode, FrameError, MalformedError, NoAnswerError, RaftnetError,
                             RefusedError)
 from raftnet.wire.commands import Status

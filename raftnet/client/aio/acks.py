@@ -21,7 +21,8 @@ from raftnet.client.aio.slots import CallSlot
 from raftnet.client.calls import returns
 from raftnet.client.calls.acks import AckPipeline, fail_next_call, is_moved
 from raftnet.client.calls.heldleases import HeldLeases
-from raftnet.client.calls.steps import Command, Resumes, result_of
+from raftnet.client.calls.prefixes import named_result
+from raftnet.client.calls.steps import Command, Resumes
 from raftnet.client.core.clocks import clock
 from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire.requests import Reply
@@ -95,7 +96,7 @@ class AsyncAcks(AckPipeline):
             return None
         if is_moved(replies[0]):  # the queue is on another shard, so send the lease there
             return await self._client._send(lease)
-        return result_of(lease, replies[0], self._link.nodes)
+        return named_result(lease, replies[0], self._link.nodes)
 
     async def finish(self, limit_s: float = math.inf) -> None:
         """Wait for all acknowledgements, for `limit_s` or the client's time limit at most. Those

@@ -13,6 +13,7 @@ from typing import Any
 from raftnet.client.aio.cancelled import CancelledCalls
 from raftnet.client.aio.link import AsyncLink
 from raftnet.client.blocking.stopping import END_S
+from raftnet.client.calls.prefixes import named_result
 from raftnet.client.calls.routing import Router
 from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.calls.steps import (
@@ -21,7 +22,6 @@ from raftnet.client.calls.steps import (
     Question,
     Steps,
     follow,
-    result_of,
 )
 from raftnet.client.core.exchange import Read
 from raftnet.client.core.nodes import Nodes
@@ -106,7 +106,7 @@ class Links:
             else:
                 slot.session.submit(request.command)
                 await link.begin(slot, slot.session, limit_s)
-                result = result_of(request, slot.reply(), link.nodes)
+                result = named_result(request, slot.reply(), link.nodes)
         except BaseException as error:
             # After a pause, a slot's session is replaced. If the cluster has refused the new
             # session for lack of room, the request is retried in the previous one.

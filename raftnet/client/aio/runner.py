@@ -29,6 +29,7 @@ from raftnet.client.aio.slots import CallSlot
 from raftnet.client.aio.turns import BYTES_PER_CALL
 from raftnet.client.base import ClientBase
 from raftnet.client.blocking.stopping import END_S
+from raftnet.client.calls.prefixes import named_result
 from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.calls.steps import (
     OPERATION_AT,
@@ -40,7 +41,6 @@ from raftnet.client.calls.steps import (
     Operation,
     Question,
     follow,
-    result_of,
     shortened,
 )
 from raftnet.client.core.bursts import SETTLING
@@ -287,7 +287,7 @@ class AsyncRunner(ClientBase):
                     break
                 except NoAnswerError as error:  # retry with a new time limit, or raise
                     future = link.resume(slot, error, max(wait_s, 0.0) + self._timeout_s, retry_if)
-            result = result_of(request, slot.reply(), link.nodes)
+            result = named_result(request, slot.reply(), link.nodes)
         except MalformedError as error:  # the reply does not fit the command
             link.discard(slot)  # the session's next request would let the cluster delete that reply
             if earlier is None:

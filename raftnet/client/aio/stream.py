@@ -13,6 +13,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, It
 
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.blocking.stream import reply_ids
+from raftnet.client.calls.prefixes import named_ids
 from raftnet.client.core.clocks import session_clock
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.replacement import SESSION_IDLE_S
@@ -94,7 +95,7 @@ class AsyncStream:
     def _take_ids(self) -> Iterator[int | RefusedError]:
         """Yield the ids that have arrived since the last call."""
         for reply in self._session.take_answers():
-            yield from reply_ids(reply, self._refusals, self._queue, self._link.nodes.grant.prefix)
+            yield from named_ids(reply_ids(reply, self._refusals), self._queue, self._link.nodes)
 
     async def settle(self) -> None:
         """Wait until all messages so far are answered."""

@@ -22,7 +22,8 @@ from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls import returns
 from raftnet.client.calls.acks import AckPipeline, fail_next_call, is_moved
 from raftnet.client.calls.heldleases import HeldLeases
-from raftnet.client.calls.steps import Command, Resumes, result_of
+from raftnet.client.calls.prefixes import named_result
+from raftnet.client.calls.steps import Command, Resumes
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.networkerrors import NO_ANSWER
 from raftnet.client.core.process import this_process
@@ -96,7 +97,7 @@ class BlockingAcks(AckPipeline):
                 return None
             if is_moved(replies[0]):  # the queue is on another shard, so send the lease there
                 return self._client._send(lease)
-            return result_of(lease, replies[0], self._client._nodes)
+            return named_result(lease, replies[0], self._client._nodes)
         except BaseException:
             if lease is not None and replies:
                 with contextlib.suppress(RaftnetError):

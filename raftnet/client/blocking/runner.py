@@ -28,6 +28,7 @@ from raftnet.client.blocking.link import Link, ask_node
 from raftnet.client.blocking.pool import END_S, Channel, Pool
 from raftnet.client.blocking.stopping import Stop
 from raftnet.client.blocking.threads import for_each
+from raftnet.client.calls.prefixes import named_result
 from raftnet.client.calls.state import CallerState, ClientState
 from raftnet.client.calls.steps import (
     OPERATION_AT,
@@ -37,7 +38,6 @@ from raftnet.client.calls.steps import (
     Items,
     Question,
     Resumes,
-    result_of,
     shortened,
 )
 from raftnet.client.core.bursts import SETTLING
@@ -234,7 +234,7 @@ class Runner(ClientBase):
                     self._run(channel, session, deadline)
             except NoAnswerError as error:
                 self._continue(channel, error, retry_if, wait_s, stop)  # retries, or raises
-            result = result_of(request, reply or session.take_answers()[0], channel.link.nodes)
+            result = named_result(request, reply or session.take_answers()[0], channel.link.nodes)
         except RefusedError as error:
             if session.unanswered:
                 pool.discard(channel)

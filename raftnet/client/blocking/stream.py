@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
 from raftnet.client.blocking.runner import Runner
+from raftnet.client.calls.prefixes import named_ids
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.exchange import EarlierRequest
 from raftnet.client.core.nodes import Nodes
@@ -23,10 +24,9 @@ from raftnet.client.core.process import this_process
 from raftnet.client.core.replacement import SESSION_IDLE_S
 from raftnet.client.values.checks import message_data
 from raftnet.client.values.messages import read_ids
-from raftnet.client.values.statuses import check_prefix, check_status
+from raftnet.client.values.statuses import check_status
 from raftnet.errors import ErrorCode, NoAnswerError, RaftnetError, RefusedError
 from raftnet.wire import queueresults
-from raftnet.wire.commands import Status
 from raftnet.wire.requests import Reply, decode_reply
 from raftnet.wire.slots import slot_of, slot_of_session
 
@@ -116,8 +116,8 @@ class Stream:
             yield from self._ids_of(reply)
 
     def _ids_of(self, reply: Reply) -> Iterable[int | RefusedError]:
-        prefix = self._channel.link.nodes.grant.prefix
-        return reply_ids(reply, self._yields_refusals, self._queue, prefix)
+        ids = reply_ids(reply, self._yields_refusals)
+        return named_ids(ids, self._queue, self._channel.link.nodes)
 
     def in_flight(self) -> InFlight | None:
         """Return the messages whose outcome is unknown after an error, or None if there are none.
@@ -235,26 +235,19 @@ def resume_stream(
     return list(reply_ids(decode_reply(request.answer), refusals=True))
 
 
-def reply_ids(
-    reply: Reply, refusals: bool, queue: bytes = b"", prefix: bytes = b""
-) -> Iterable[int | RefusedError]:
+def reply_ids(reply: Reply, refusals: bool) -> Iterable[int | RefusedError]:
     """Return the ids in a reply to single enqueues. A refused message has a RefusedError in its
-    place if `refusals` is set; otherwise the first such error is raised. `queue` and the token's
-    `prefix` are for the text of that error."""
+    place if `refusals` is set; otherwise the first such error is raised."""
     if reply.first_message_id is not None:  # the short form of a reply: the ids are consecutive
         return range(reply.first_message_id, reply.first_message_id + reply.count)
-    return _result_ids(reply.results or [], refusals, queue, prefix)
+    return _result_ids(reply.results or [], refusals)
 
 
-def _result_ids(
-    results: list[tuple[int, bytes]], refusals: bool, queue: bytes, prefix: bytes
-) -> Iterator[int | RefusedError]:
+def _result_ids(results: list[tuple[int, bytes]], refusals: bool) -> Iterator[int | RefusedError]:
     """Yield the message ids in a list of (status, payload). For a refused message, yield its
     RefusedError if `refusals` is set, or else raise it."""
     for status, payload in results:
         try:
-            if status == Status.FORBIDDEN:
-                check_prefix([queue], prefix)
             check_status(status, payload)
         except RefusedError as error:
             if not refusals:

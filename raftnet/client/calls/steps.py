@@ -17,7 +17,7 @@ from raftnet.client.calls.state import CallerState
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.values.arguments import checked_address
-from raftnet.client.values.statuses import check_prefix, check_status, is_too_old
+from raftnet.client.values.statuses import check_status, is_too_old
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.commands import Status
@@ -25,7 +25,7 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.operations import Operation as Code
 from raftnet.wire.requests import READ_LOCAL, READ_PARTIAL, Reply
 from raftnet.wire.shards import SET_BYTES
-from raftnet.wire.slots import Subject, subjects_of
+from raftnet.wire.slots import Subject
 
 OPERATION_AT = 4  # the offset of the operation's number in a command, after the length
 READ_AT = 1 + OPERATION_AT  # that offset in the body of a READ, which begins with its mode
@@ -147,13 +147,12 @@ def read_id(_: int, payload: bytes) -> int:
     return commands.decode_enqueue_result(payload)
 
 
-def result_of[Result](command: Command[Result], reply: Reply, nodes: Nodes | None = None) -> Result:
+def result_of[Result](command: Command[Result], reply: Reply) -> Result:
     """Return a command's result from a reply to that command alone. Raises RefusedError, or
     MalformedError if the reply belongs to another command.
 
     A successful ENQUEUE may have a short reply, with only `first_message_id`. Other replies have
-    `results`, a list of (status, payload). `nodes` is the cluster that has replied. It knows the
-    prefix of the client's token, which the text of a refusal names.
+    `results`, a list of (status, payload).
     """
     if command.read is read_id and reply.first_message_id is not None:
         return reply.first_message_id  # type: ignore[return-value]  # a fast path for read_id
@@ -165,8 +164,6 @@ def result_of[Result](command: Command[Result], reply: Reply, nodes: Nodes | Non
     assert reply.results is not None  # the session handles refusals
     status, payload = reply.results[0]
     if status:  # anything but OK
-        if status == Status.FORBIDDEN and nodes is not None:
-            check_prefix(subjects_of(command.command[OPERATION_AT:]), nodes.grant.prefix)
         check_status(status, payload, operation)
     return command.read(status, payload)
 

@@ -1,22 +1,18 @@
 """The error, and its text, for each status with which a command fails."""
 
-from collections.abc import Iterable
-
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, RaftnetError, RefusedError, StateRefusedError
 from raftnet.wire import kvcommands, messagecommands, queueresults, transactions
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import LISTS, Operation
 from raftnet.wire.queueresults import Outcome
-from raftnet.wire.slots import Subject
 from raftnet.wire.text.describeresults import describe_status
-from raftnet.wire.text.describevalues import describe_name, readable_duration
+from raftnet.wire.text.describevalues import readable_duration
 
 _LIMITS = WireConfig()
 _MACHINE = MachineConfig()
 TOO_OLD_MEANING = ("not executed, because at least one node is too old to support this: upgrade "
                    "raftnet on all nodes (`status` shows their versions)")
-OUTSIDE_PREFIX = "is outside the token's prefix"
 _STATUS_MEANING = {
     Status.MALFORMED: (ErrorCode.BAD_REQUEST, "the node could not parse the command"),
     Status.UNKNOWN: (ErrorCode.UNKNOWN_KIND, TOO_OLD_MEANING),
@@ -99,20 +95,6 @@ _LIMIT_TEXTS = {
 def is_too_old(error: RaftnetError) -> bool:
     """Return whether a request was refused because some node does not know its operation."""
     return isinstance(error, RefusedError) and error.code == ErrorCode.UNKNOWN_KIND
-
-
-def check_prefix(subjects: Iterable[Subject], prefix: bytes) -> None:
-    """Raise a RefusedError that names the first queue or key outside the token's prefix, if any.
-
-    Call this only for a command that got the status FORBIDDEN. That result is replicated, and names
-    nothing. `subjects` are the command's names, and the slots of its receipts, which are skipped.
-    """
-    for name in subjects:
-        if isinstance(name, bytes) and not name.startswith(prefix):
-            raise RefusedError(ErrorCode.FORBIDDEN,
-                               f"FORBIDDEN: the name {describe_name(name)} {OUTSIDE_PREFIX}: use a "
-                               f"name that starts with {describe_name(prefix)}, or another token",
-                               status=Status.FORBIDDEN)
 
 
 def check_status(status: int, payload: bytes, operation: int | None = None) -> None:
