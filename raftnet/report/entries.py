@@ -11,7 +11,7 @@ from raftnet.raft.membership import (
     Membership,
     decode_membership,
 )
-from raftnet.wire.address import address_order
+from raftnet.wire.addressorder import address_order
 from raftnet.wire.text.describe import describe_batch
 
 _REMOVED_SHOWN = 5      # the newest

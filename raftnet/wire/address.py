@@ -4,8 +4,6 @@ Rules: text in, (host, port) out, and back; no name is looked up here. An addres
 text, so `format_address(*parse_address(text))` is the one form that is kept.
 """
 
-import re
-
 from raftnet.errors import MalformedError
 
 PORT_MAX = 65_535
@@ -69,15 +67,3 @@ def check_address(text: str) -> None:
 def format_address(host: str, port: int) -> str:
     """The text of an address, with brackets around IPv6."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-
-def address_order(address: str) -> list[str | int]:
-    """Return a sort key that compares numbers by value, so 10.0.0.9 comes before 10.0.0.10."""
-    key: list[str | int] = []
-    for index, part in enumerate(re.split(r"([0-9]+)", address)):
-        is_number = index % 2 == 1  # the split alternates between text and digits
-        if is_number:
-            key.append(int(part))
-        else:
-            key.append(part)
-    return key

@@ -25,7 +25,7 @@ from raftnet.report.backlogs import Backlogs, may_have_backlogs, read_backlogs
 from raftnet.report.clusterview import ClusterView, Finding, Look
 from raftnet.report.largestfindings import key_count
 from raftnet.termination import cleanup_before_termination
-from raftnet.wire.address import address_order
+from raftnet.wire.addressorder import address_order
 from raftnet.wire.requests import NodeStatus
 
 COMMANDS = Commands()

@@ -11,7 +11,7 @@ from raftnet.node.state import NodeState
 from raftnet.raft.core import Raft
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.raft.types import Role
-from raftnet.wire.address import address_order
+from raftnet.wire.addressorder import address_order
 from raftnet.wire.operations import Operation
 from raftnet.wire.text.describe import describe_batch
 

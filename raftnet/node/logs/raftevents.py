@@ -10,7 +10,7 @@ from raftnet.node.state import NodeState
 from raftnet.raft.types import (
     Append, AppendReply, Heartbeat, HeartbeatReply, Message, Outgoing, PreVote, PreVoteReply, Role,
     TimeoutNow, Vote, VoteReply)
-from raftnet.wire.address import address_order
+from raftnet.wire.addressorder import address_order
 
 
 def _name(state: NodeState, node_id: int) -> str:
