@@ -185,7 +185,7 @@ class Helping(CommandLineCase):
         self.assertLess(len(lines), 24)
         for line in (
             *lines,
-            *PARSER.format_help().splitlines(),
+            *PARSER.format_help().splitlines()[:-1],  # without the manual's path
             *PARSER.format_full_help().splitlines(),
         ):
             self.assertLessEqual(width(line), 79, line)

@@ -158,9 +158,9 @@ class AtThePrompt(CommandLineCase):
                 self.wait_for(terminal, b"exit")
                 self.assertEqual(process.wait(20), 0)
             with open(os.path.join(home, ".mqclient_history"), encoding="utf-8") as file:
-                self.assertEqual(
-                    file.read().split("\n"), ["size -q q0", "exit", "size -q q1", "exit", ""]
-                )
+                # libedit begins the file with a header, and escapes spaces.
+                history = file.read().removeprefix("_HiStOrY_V2_\n").replace("\\040", " ")
+            self.assertEqual(history.split("\n"), ["size -q q0", "exit", "size -q q1", "exit", ""])
 
     def wait_for(self, terminal: int, text: bytes) -> None:
         """Read until that came."""

@@ -24,6 +24,9 @@ DOCUMENTS = {
 }
 BLOCKS = {
     "NODES=127.0.0.1:6001,": "needs job control and netcat: long_readme.py runs it",
+    "kill -9 $PID3": "continues with those nodes",
+    "python3 tools/encode.py peek -n 2 --local 127.0.0.1:6003": "continues with those nodes",
+    "python3 -m tests.crash --rounds 3": "is slow: long_readme.py runs it",
     "python3 -m venv .venv": "`pip install` needs packages from elsewhere: long_readme.py runs it",
     "python3 -m venv /opt/raftnet": "as `pip install`",
     "pip install redis nats-py": "as `pip install`: tests/tools/test_clientcost.py runs it alone",

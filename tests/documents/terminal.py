@@ -189,12 +189,23 @@ class Terminal(contextlib.ExitStack):
             contextlib.redirect_stdout(out),
             contextlib.chdir(self.folder),
             mock.patch.dict(os.environ, self._environment),
+            self._closing_new_clients(),
         ):
             exec(  # noqa: S102  # as shown
                 compile(self._addresses.ours(text), "<page>", "exec"),
                 self._names,
             )
         return out.getvalue()
+
+    def _closing_new_clients(self) -> contextlib.AbstractContextManager:
+        """Close the clients that a page creates at its end, as the exit of its program would."""
+        initialize = Client.__init__
+
+        def initialize_and_note(client, *args, **kwargs):
+            initialize(client, *args, **kwargs)
+            self.callback(client.close)
+
+        return mock.patch.object(Client, "__init__", initialize_and_note)
 
     def _run_code(self, block: Block) -> str:
         """Run Python or JavaScript, and return what it prints. Python that imports one of the

@@ -6,6 +6,7 @@ one line, and so does any error of a sync; ENOSPC of a write is a full disk for 
 """
 
 import collections
+import os
 import shutil
 import subprocess
 import sys
@@ -16,8 +17,10 @@ from raftnet.errors import RaftnetError
 from tests.support import timelimits
 from tools.processes import LocalCluster, NodeProcess, wait_until
 
+# The call that makes a write to the log durable. Some builds of Python lack the flag.
+LOG_SYNC = "pwritev2" if hasattr(os, "RWF_DSYNC") else "fdatasync"
 # (call, error, the numbers that are reached): fsync is for directories, few of which change.
-CASES = (("pwritev2", "EIO", range(1, 31)), ("pwritev2", "ENOSPC", range(1, 31)),
+CASES = ((LOG_SYNC, "EIO", range(1, 31)), (LOG_SYNC, "ENOSPC", range(1, 31)),
          ("pwrite64", "EIO", range(1, 9)), ("pwrite64", "ENOSPC", range(1, 9)),
          ("fdatasync", "EIO", range(1, 9)), ("fdatasync", "ENOSPC", range(1, 9)),
          ("fsync", "EIO", range(1, 6)), ("ftruncate", "EIO", range(1, 4)),
@@ -152,7 +155,7 @@ class SlowRun:
         with LocalCluster(3) as cluster:
             for place, plain in enumerate(cluster.nodes):
                 node = Injected(plain.address, plain.arguments, plain.log_path)
-                node.inject = f"pwritev2:delay_exit=1000000:when={_MESSAGES // 2}"
+                node.inject = f"{LOG_SYNC}:delay_exit=1000000:when={_MESSAGES // 2}"
                 cluster.nodes[place] = node
             cluster.start()
             before = cluster.wait_settled()

@@ -21,7 +21,7 @@ class TestLasting(unittest.TestCase):
         if why:
             self.skipTest(why)
         run = FailingRun()
-        run.run("pwritev2", "EIO", 10)      # of one thread: two share the 30 writes
+        run.run(failing.LOG_SYNC, "EIO", 10)      # of one thread: two share the 30 writes
         self.assertEqual(run.ends, {"ended": 1})
 
     @only_thorough

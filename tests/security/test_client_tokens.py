@@ -9,6 +9,7 @@ import sys
 import tempfile
 import threading
 import unittest
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
@@ -296,7 +297,9 @@ class OtherUsersTest(TokenCase):
     def test_a_forked_child_has_its_own_connection(self):
         jobs = self.client().queue(self.name)
         jobs.enqueue("before")
-        if (pid := os.fork()) == 0:
+        with warnings.catch_warnings(action="ignore"):  # Python warns of a fork beside threads
+            pid = os.fork()
+        if pid == 0:
             try:
                 jobs.enqueue("child")
             finally:

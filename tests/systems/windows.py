@@ -9,7 +9,6 @@ binary, line ends would change on their way: that fails here.
 """
 
 import errno
-import functools
 import os
 import runpy
 import select
@@ -51,6 +50,13 @@ NAMES = {
     time: "clock_gettime clock_gettime_ns clock_settime CLOCK_BOOTTIME CLOCK_MONOTONIC tzset",
 }
 BINARY = 0x8000  # O_BINARY
+
+
+class _Missing:
+    """Hides an inherited attribute, on the class as well as on its instances."""
+
+    def __get__(self, *_):
+        raise AttributeError
 
 
 def _is_open(path: str) -> bool:
@@ -126,8 +132,8 @@ def _select_sockets_only() -> None:
                 )
         return select_(readers, writers, others, timeout)
 
-    # What a class may have as an attribute without getting itself as an argument, as with C's.
-    select.select = functools.partial(select_sockets)
+    # A class may have it as an attribute, and must not get itself as an argument.
+    select.select = staticmethod(select_sockets)
 
 
 def _socketpair() -> tuple[socket.socket, socket.socket]:
@@ -147,7 +153,7 @@ def become_windows() -> None:
             if hasattr(module, name):
                 delattr(module, name)
     for name in ("sendmsg", "recvmsg", "recvmsg_into"):
-        setattr(socket.socket, name, property())  # an AttributeError
+        setattr(socket.socket, name, _Missing())
     socket.socketpair = _socketpair
     os.linesep = "\r\n"
     _keep_open_files()

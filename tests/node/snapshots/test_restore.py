@@ -1,5 +1,6 @@
 """A restored cluster gives out no number that an earlier cluster gave out."""
 
+import contextlib
 import json
 import os
 import tempfile
@@ -287,7 +288,7 @@ class StaleNumbersTest(NodesCase):
         pieces = await Streams(self.client).begin(
             Topic(KEY, b"other"), read_place(f"{self.old['index']}.1")
         )
-        self.addAsyncCleanup(pieces.aclose)
+        await self.enterAsyncContext(contextlib.aclosing(pieces))
         async for piece in pieces:
             if b"data: " in piece:
                 break
