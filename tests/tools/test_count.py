@@ -38,7 +38,7 @@ TRACE = """\
 10 poll([{fd=900, events=POLLIN}, {fd=6, events=POLLIN}], 2, 85) = 1 ([{fd=900, revents=POLLIN}])
 10 sendto(13, "early", 5, 0, NULL, 0) = 5
 10 recvfrom(900,  <unfinished ...>
-11 pwrite64(5, "RREC"..., 208, 1136 <unfinished ...>
+11 pwrite64(5, "page"..., 208, 1136 <unfinished ...>
 10 <... recvfrom resumed>"mark one", 200, 0, NULL, NULL) = 8
 11 <... pwrite64 resumed>)           = 208
 10 sendto(900, "{\\"turns\\": 44}", 13, 0, NULL, 0) = 13
@@ -168,6 +168,9 @@ class BoundsTest(unittest.TestCase):
             ),
         )
 
+    def test_a_write_and_its_sync_count_as_one_synced_write(self):
+        self.assertEqual(read_trace(UNSYNCED_LOG_TRACE), read_trace(LOG_TRACE))
+
     def test_without_strace(self):
         figures = {
             name: value for name, value in FIGURES.items() if not name.endswith(countruns.TRACED)
@@ -204,6 +207,16 @@ LOG_TRACE = """\
 10 <... pwritev2 resumed>)            = 4396
 10 pwritev2(5, [{iov_base="RREC"..., iov_len=200}], 1, 1500, RWF_DSYNC) = 200
 """
+UNSYNCED_LOG_TRACE = """\
+10 recvfrom(900, "mark log", 200, 0, NULL, NULL) = 8
+10 pwrite64(5, "RREC"..., 200, 1000) = 200
+10 fdatasync(5) = 0
+10 pwrite64(5, "RREC"..., 4396, 1200 <unfinished ...>
+10 <... pwrite64 resumed>)            = 4396
+10 fdatasync(5) = 0
+10 pwrite64(5, "RREC"..., 200, 1500) = 200
+10 fdatasync(5) = 0
+"""
 
 
 class TraceTest(unittest.TestCase):
@@ -220,6 +233,9 @@ class TraceTest(unittest.TestCase):
 
     def test_room_in_a_log_is_not_counted(self):
         self.assertEqual(read_trace(LOG_TRACE), {"log": {"syscalls": 3, "file_bytes": 500}})
+
+    def test_a_write_and_its_sync_count_as_one_synced_write(self):
+        self.assertEqual(read_trace(UNSYNCED_LOG_TRACE), read_trace(LOG_TRACE))
 
     def test_without_strace(self):
         with mock.patch("shutil.which", return_value=None), self.assertRaises(NoTraceError):

@@ -25,6 +25,9 @@ _MARK = re.compile(r'"mark ([^"]*)"')
 _RESULT = re.compile(r"= (\d+)$")
 # A write to a log: the file, and the place in it.
 _TO_LOG = re.compile(r"\((\d+), .*, (\d+), RWF_DSYNC")
+# The same from a build of Python without that flag, which calls fdatasync next. Both calls count as
+# one, so that the same bounds hold for every build.
+_TO_LOG_UNSYNCED = re.compile(r'\((\d+), "RREC.*, (\d+)(?:\)| <unfinished)')
 # What strace's attaching causes, and countprobe.py's look at the CPU time.
 _NOT_COUNTED = {"restart_syscall", "clock_gettime"}
 _TO_SOCKETS = {"sendto", "sendmsg", "sendmmsg"}
@@ -113,6 +116,7 @@ def read_trace(text: str) -> dict[str, Counter[str]]:
     counts: Counter[str] = Counter()  # before the first mark: nobody's
     control: dict[str, bool] = {}  # by thread: whether its unfinished call is a control's
     places: dict[str, int] = {}  # by file: where the last write to a log began
+    unsynced: set[str] = set()  # the threads between a write to a log and its fdatasync
     for line in text.splitlines():
         match = _LINE.match(line)
         if match is None:
@@ -128,9 +132,14 @@ def read_trace(text: str) -> dict[str, Counter[str]]:
             continue
         if name in _NOT_COUNTED:
             continue
+        if name == "fdatasync" and thread in unsynced:
+            unsynced.remove(thread)
+            continue
         if not resumed:
             counts["syscalls"] += 1
             written = _TO_LOG.match(rest)
+            if name == "pwrite64" and (written := _TO_LOG_UNSYNCED.match(rest)):
+                unsynced.add(thread)
             if written is not None:
                 place = int(written[2])
                 counts["file_bytes"] += max(0, place - places.get(written[1], place))
@@ -138,7 +147,7 @@ def read_trace(text: str) -> dict[str, Counter[str]]:
         result = _RESULT.search(rest)
         if result is not None and name in _TO_SOCKETS:
             counts["socket_bytes"] += int(result[1])
-        elif result is not None and name in _TO_FILES:
+        elif result is not None and name in _TO_FILES and thread not in unsynced:
             counts["file_bytes"] += int(result[1])
     return found
 
