@@ -71,6 +71,7 @@ def parser_of(program: str, *words: str) -> argparse.ArgumentParser:
 
     with (
         mock.patch.object(argparse.ArgumentParser, "parse_known_args", stop),
+        mock.patch.object(argparse.ArgumentParser, "parse_known_intermixed_args", stop),
         mock.patch("sys.argv", [program, *words, "--help"]),
         mock.patch("signal.signal"),
     ):

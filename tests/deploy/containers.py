@@ -42,7 +42,7 @@ _SYSTEM = (
     "/etc/ld.so.cache",
     "/dev/null",
     "/dev/urandom",
-    sys.base_prefix,
+    os.path.realpath(sys.base_prefix),
 )
 
 

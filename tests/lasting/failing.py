@@ -3,6 +3,7 @@
 strace makes one call of the node's files fail, in each of its threads the same one by number: the
 main thread's are those of the start, the others' those of the load. EIO ends the process with
 one line, and so does any error of a sync; ENOSPC of a write is a full disk for a moment.
+So is ENOSPC of the sync that belongs to a write to the log, which the node cuts off and repeats.
 """
 
 import collections
@@ -120,7 +121,7 @@ class FailingRun:
         with open(f"{node.log_path}.calls", encoding="utf-8", errors="replace") as file:
             hit = "INJECTED" in file.read()
         if hit and call != "rename" and (
-                error == "EIO" or not call.startswith("pwrite")):
+                error == "EIO" or not call.startswith(("pwrite", LOG_SYNC))):
             # What is hit may be on its way: the client's last word is written after all answers.
             wait_until(lambda: not node.running or _of_child(node.log_text())
                        or "Traceback" in node.log_text(), _LIMIT_S,

@@ -106,7 +106,7 @@ class DjangoTest(ProjectCase):
     def setUp(self):
         self.database = self.enterContext(
             contextlib.closing(
-                sqlite3.connect(self.folder / "db.sqlite3", LIMIT_S, isolation_level=None)
+                sqlite3.connect(self.folder / "db.sqlite3", timeout=LIMIT_S, isolation_level=None)
             )
         )
         self.database.executemany("REPLACE INTO shop_order VALUES (?, 0)", zip(range(1, 6)))

@@ -78,7 +78,8 @@ class Race:
         reports that this one has begun, ended or failed."""
         if now < self._next_start():
             return None
-        attempt = next(waiting for waiting in self._waiting if now >= waiting.not_before)
+        due = [waiting for waiting in self._waiting if now >= waiting.not_before]
+        attempt = due[0]
         self._waiting.remove(attempt)
         self._running.append(attempt)
         self._head_start_ends_at = math.inf
