@@ -21,6 +21,7 @@ _UWSGI = (
     "--master --processes {workers} --http-socket 127.0.0.1:{port} --module shop:wsgi "
     "--need-app --die-on-term --disable-logging"
 )
+_FORK_HOOKS = "--py-call-uwsgi-fork-hooks"
 _GUNICORN = (
     "gunicorn shop:wsgi --preload --workers {workers} --bind 127.0.0.1:{port} "
     "--timeout 120 --no-control-socket"
@@ -33,11 +34,12 @@ _APACHE = (
 )
 
 HOSTS = {
-    # pyuwsgi is uWSGI as a wheel. Its forks run no handlers of os.register_at_fork either.
-    "uwsgi": Host(f"pyuwsgi {_UWSGI}", preloads=True),
-    "uwsgi-threads": Host(f"pyuwsgi {_UWSGI} --threads 4", preloads=True),
+    # pyuwsgi is uWSGI as a wheel. Without _FORK_HOOKS, its forks run no handlers of
+    # os.register_at_fork, and Python can crash in a worker if the master had a waiting thread.
+    "uwsgi": Host(f"env NO_IMPORT_LOCK=1 pyuwsgi {_UWSGI}", preloads=True),
+    "uwsgi-threads": Host(f"pyuwsgi {_UWSGI} {_FORK_HOOKS} --threads 4", preloads=True),
     "uwsgi-harakiri": Host(
-        f"pyuwsgi {_UWSGI} --harakiri 120", preloads=True, kills_hung_workers=True
+        f"pyuwsgi {_UWSGI} {_FORK_HOOKS} --harakiri 120", preloads=True, kills_hung_workers=True
     ),
     "uwsgi-lazy": Host(f"pyuwsgi {_UWSGI} --lazy-apps"),
     "uwsgi-lazy-harakiri": Host(

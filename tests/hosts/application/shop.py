@@ -135,3 +135,5 @@ for send in SENDERS:
     send(f"{IMPORT_MARK}-{send.__name__}")
 import_lock = client.leadership(f"shop.{IMPORT_MARK}", ttl_s=TTL_S)
 import_lock.acquire()
+if "NO_IMPORT_LOCK" in os.environ:
+    import_lock.release()
