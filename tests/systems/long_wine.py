@@ -75,6 +75,12 @@ async def main():
 Client(endpoint).queue("shop/silent").enqueue("passed")
 asyncio.run(main())
 """
+# Wine 8 lacks CopyFile2, and without it shutil copies files itself.
+VENV = """
+import _winapi, venv
+del _winapi.CopyFile2
+venv.create("venv")
+"""
 PATH = """
 from pathlib import Path
 from shop import app
@@ -173,7 +179,7 @@ class WineTest(unittest.TestCase):
         self.check_pool(self.python)
 
     def test_a_pool_in_a_virtual_environment(self):
-        self.call("-m", "venv", "--without-pip", "venv")
+        self.call("-c", VENV)
         self.check_pool(self.folder / "venv/Scripts/python.exe")
 
 
