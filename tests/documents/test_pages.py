@@ -24,8 +24,8 @@ PAGES = [
 ]
 
 
-class Pages(unittest.TestCase):
-    """A test for each page, made below."""
+class PageCase(unittest.TestCase):
+    """The subclasses have a test for each page, made below."""
 
     def see(self, page: str) -> None:
         """Read it with a terminal at hand."""
@@ -47,9 +47,18 @@ class Pages(unittest.TestCase):
             )
 
 
+class Pages(PageCase):
+    """The gate types these again without forks, to start each program by its command line."""
+
+
+class TaskPages(PageCase):
+    """These mostly start worker pools, which is slow, so the gate types them only once."""
+
+
 for _page in PAGES:
+    _case = TaskPages if _page.startswith(f"{MANUAL}/tasks/") else Pages
     _name = re.sub(r"\W", "_", _page.removeprefix(f"{MANUAL}/").removesuffix(".md").lower())
-    setattr(Pages, f"test_{_name}", lambda self, page=_page: self.see(page))
+    setattr(_case, f"test_{_name}", lambda self, page=_page: self.see(page))
 
 
 class LeftOut(unittest.TestCase):
