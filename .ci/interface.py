@@ -1,51 +1,96 @@
 """Prints the public interface of the checkout in the current directory as JSON, for released.py.
-It must also work with the newest release."""
+
+The only argument is the folder of a release. Its user manual decides which of the library's names
+are public, and which options of the tools. This file must also work with that release.
+"""
 
 import argparse
 import contextlib
 import enum
-import glob
 import importlib
 import inspect
 import json
 import os
+import re
 import runpy
-import subprocess
 import sys
-import tempfile
-import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NoReturn
 from unittest import mock
 
-MODULES = (
-    "raftnet.client",
-    "raftnet.errors",
-    "raftnet.tasks",
-    "raftnet.zatt",
-    "raftnet.zatt.client",
-    "raftnet.zatt.client.refresh_policies",
-    "tools.processes",
+# The manual refers to the help of these programs, so all of their options are public.
+PROGRAMS = ("node.py", "mqclient.py", "tools/localcluster.py")
+# The manual promises every name that these modules export.
+EXPORTING = ("raftnet.client", "raftnet.tasks", "raftnet.zatt.client.refresh_policies")
+# The manual names these in settings and in its text, without an import statement.
+NAMED_IN_TEXT = (
+    "raftnet.celery.Backend",
+    "raftnet.celery.Transport",
+    "raftnet.tasks.django.Backend",
+    "raftnet.zatt.client.DistributedDict",
 )
-INTERNAL_PROGRAMS = ("exactlyonceworker",)  # only other tools start them
-LIMIT_S = 60.0
+REFERENCE = "raftnet/docs/reference"
 
 
-def public_things() -> Iterator[tuple[str, Any]]:
-    """Yield the library's names with their objects, and the members of its classes."""
-    for name in MODULES:
-        module = importlib.import_module(name)
-        homes = (name, "raftnet.localcluster") if name == "tools.processes" else "raftnet"
-        for word in getattr(module, "__all__", None) or [
-            word
-            for word, thing in vars(module).items()
-            if word[0] != "_" and getattr(thing, "__module__", "").startswith(homes)
-        ]:
-            yield f"{name}.{word}", (thing := getattr(module, word))
-            for member in dir(thing) if inspect.isclass(thing) else ():
-                if member[0] != "_":
-                    yield f"{name}.{word}.{member}", getattr(thing, member, None)
+def user_manual(root: Path) -> str:
+    """Return the text of all pages that are written for users."""
+    pages = [root / "README.md", root / "protocol.md", *root.glob("raftnet/docs/**/*.md")]
+    return "\n".join(page.read_text("utf-8") for page in pages if page.parent.name != "internals")
+
+
+# --- the library
+
+
+def find(module: str, name: str) -> Iterator[tuple[str, Any]]:
+    """Yield the full name and the object, such as for "Queue.enqueue", if the module has it."""
+    with contextlib.suppress(AttributeError, ModuleNotFoundError):
+        thing = importlib.import_module(module)
+        for word in name.split("."):
+            thing = getattr(thing, word)
+        yield f"{module}.{name}", thing
+
+
+def documented_things(release: Path) -> Iterator[tuple[str, Any]]:
+    """Yield the items of the reference with their async twins, and the manual's other imports."""
+    reference = (release / REFERENCE / "python.md").read_text("utf-8")
+    for item in re.findall(r"(?m)^- `([\w.]+)", reference):
+        for module in ("raftnet", "raftnet.tasks"):
+            yield from find(module, item)
+            yield from find(module, f"Async{item}")
+    imports = re.findall(r"from (raftnet[\w.]*) import ([\w, ]+)", user_manual(release))
+    for module, names in imports:
+        for name in names.split(","):
+            yield from find(module, name.strip())
+    for path in NAMED_IN_TEXT:
+        yield from find(*path.rsplit(".", 1))
+
+
+def fields(kind: type, manual: str) -> Iterator[tuple[str, Any]]:
+    """Yield all fields of a tuple or an enum, and those of another class that the manual names."""
+    has_only_fields = issubclass(kind, (tuple, enum.Enum))
+    for name, value in inspect.getmembers(kind):
+        if name.startswith("_") or callable(value):
+            continue
+        if has_only_fields or re.search(rf"[`.]{name}\b", manual):
+            yield name, value
+
+
+def exported_things(manual: str) -> Iterator[tuple[str, Any]]:
+    """Yield the names that the modules of EXPORTING export, and the fields of their types."""
+    for path in EXPORTING:
+        module = importlib.import_module(path)
+        own_classes = [
+            name
+            for name, thing in inspect.getmembers(module, inspect.isclass)
+            if thing.__module__ == path
+        ]
+        for name in getattr(module, "__all__", own_classes):
+            thing = getattr(module, name)
+            yield f"{path}.{name}", thing
+            if inspect.isclass(thing):
+                for field, value in fields(thing, manual):
+                    yield f"{path}.{name}.{field}", value
 
 
 def parameters(thing: Any) -> list[tuple[str, str, bool]]:
@@ -57,6 +102,9 @@ def parameters(thing: Any) -> list[tuple[str, str, bool]]:
                 for each in inspect.signature(thing).parameters.values()
             ]
     return []
+
+
+# --- the commands
 
 
 class _Parsing(BaseException):
@@ -83,15 +131,11 @@ def parser_of(program: str, *words: str) -> argparse.ArgumentParser:
 
 
 def options(parser: argparse.ArgumentParser, *words: str) -> Iterator[str]:
-    """Yield a command, its options with their abbreviations, and the same for its subcommands."""
+    """Yield a command and the options in its help, and the same for its subcommands."""
     yield (command := " ".join(words))
     for name, action in parser._option_string_actions.items():
-        yield f"{command} {name}"
-        for prefix in (name[:end] for end in range(3, len(name))):
-            exact = parser._option_string_actions.get(prefix)
-            meant = [exact] if exact else [each[0] for each in parser._get_option_tuples(prefix)]
-            if meant == [action]:
-                yield f"{command} {prefix} for {name}"
+        if action.help != argparse.SUPPRESS:
+            yield f"{command} {name}"
     for word in subcommands(parser):
         inner = parser_of(*words, word)  # mqclient.py builds only the command that is named
         for each in (*words[1:], word):
@@ -111,67 +155,66 @@ def subcommands(parser: argparse.ArgumentParser) -> dict[str, argparse.ArgumentP
     )
 
 
-def routes() -> list[str]:
-    """Return the HTTP routes and their parameters."""
-    from tools.processes import HOST, free_ports, port_is_taken, wait_until
+def tool_options(release: Path) -> Iterator[str]:
+    """Yield the tools that the manual runs, with those of their options that it shows."""
+    shown: dict[str, set[str]] = {}
+    for tool, line in re.findall(r"python3 (tools/\w+\.py)([^`|\n]*)", user_manual(release)):
+        shown.setdefault(tool, {tool}).update(line.split())
+    for tool, words in shown.items():
+        if os.path.exists(tool):
+            for option in options(parser_of(tool), tool):
+                if words.issuperset(option.split()):
+                    yield option
 
-    listen, nobody = (f"{HOST}:{port}" for port in free_ports(2))
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        subprocess.Popen(
-            [
-                sys.executable,
-                "-m",
-                "raftnet",
-                "web",
-                "--listen",
-                listen,
-                "-s",
-                nobody,
-                "--plots",
-                f"{folder}/plots",
-            ],
-            stdout=subprocess.DEVNULL,
-        ) as web,
-    ):
-        try:
-            wait_until(lambda: port_is_taken(listen), LIMIT_S, "the web process listens")
-            with urllib.request.urlopen(f"http://{listen}/openapi.json", None, LIMIT_S) as answer:
-                paths = json.load(answer)["paths"]
-        finally:
-            web.kill()
-    return [
-        f"{method.upper()} {path} {name}".strip()
-        for path, methods in paths.items()
-        for method, route in methods.items()
-        for name in ["", *(each.get("name", "") for each in route.get("parameters", ()))]
-    ]
+
+# --- the tables of the reference
+
+
+def table_rows(page: str, first_cell: str) -> Iterator[list[str]]:
+    """Yield the cells of each row whose first cell is code that matches this pattern.
+
+    These are this checkout's own pages. tests/documents checks that they agree with its code.
+    """
+    for line in Path(REFERENCE, page).read_text("utf-8").splitlines():
+        if re.match(rf"\| `{first_cell}` \|", line):
+            yield [cell.strip() for cell in line.replace("`", "").split("|")[1:-1]]
+
+
+def routes() -> Iterator[str]:
+    """Yield the HTTP routes and their parameters."""
+    for route, *_, names in table_rows("routes.md", r"[A-Z]+ /\S*"):
+        yield route
+        for name in re.findall(r"[\w-]+", names):
+            yield f"{route} {name}"
+
+
+def metrics() -> Iterator[str]:
+    """Yield each metric with its type, its labels and the listed values of those labels."""
+    for name, kind, labels, *_ in table_rows("metrics.md", r"\w+"):
+        yield f"{name} ({kind})"
+        for label in re.findall(r"\w+", labels):
+            yield f"{name} {label}"
+
+
+def interface(release: Path) -> dict[str, Any]:
+    """Return each part of the interface, by its name."""
+    exported = dict(exported_things(user_manual(release)))
+    signatures = {name: parameters(thing) for name, thing in documented_things(release)}
+    program_options = [each for path in PROGRAMS for each in options(parser_of(path), path)]
+    return {
+        "names": {name: [] for name in exported} | signatures,
+        "tuples": [
+            f"{name}({', '.join(thing._fields)})"
+            for name, thing in exported.items()
+            if inspect.isclass(thing) and hasattr(thing, "_fields")
+        ],
+        "options": sorted({*program_options, *tool_options(release)}),
+        "variables": [name for name, *_ in table_rows("options.md", r"[A-Z_]+")],
+        "routes": list(routes()),
+        "metrics": list(metrics()),
+    }
 
 
 if __name__ == "__main__":
     sys.path[0] = os.getcwd()
-    things = dict(public_things())
-    programs = [
-        "node.py",
-        "mqclient.py",
-        *(
-            path
-            for path in glob.glob("tools/*.py")
-            if Path(path).stem not in INTERNAL_PROGRAMS
-            and '"__main__"' in Path(path).read_text("utf-8")
-        ),
-    ]
-    print(
-        json.dumps(
-            {
-                "names": {name: parameters(thing) for name, thing in things.items()},
-                "tuples": [
-                    f"{name}({', '.join(thing._fields)})"
-                    for name, thing in things.items()
-                    if inspect.isclass(thing) and hasattr(thing, "_fields")
-                ],
-                "routes": routes(),
-                "options": [each for path in programs for each in options(parser_of(path), path)],
-            }
-        )
-    )
+    print(json.dumps(interface(Path(sys.argv[1]))))

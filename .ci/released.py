@@ -1,7 +1,8 @@
-"""Check that this checkout still offers the interface of the newest release.
+"""Check that this checkout still offers the interface in the user manual of the last release.
 
-It compares the library's names, parameters and tuples, the options of all commands with their
-abbreviations, and the HTTP routes. Additions are allowed. tests/upgrade checks the behaviour.
+It compares the library's names, parameters and tuples, the commands with their options and
+variables, the HTTP routes and the metrics. Additions are allowed. tests/upgrade checks the
+behaviour. Needs Celery and Django.
 """
 
 import argparse
@@ -15,19 +16,16 @@ from typing import Any
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
-from tests.upgrade.programs import RELEASES, unpack
+from tests.upgrade.programs import LAST_RELEASE, unpack
 from tools.processes import ROOT
 
 Parameters = list[tuple[str, str, bool]]  # name, kind, and whether it is required
 
 
-def interface_of(root: str) -> dict[str, Any]:
-    """Return the output of interface.py for the checkout in that folder."""
-    return json.loads(
-        subprocess.check_output(
-            [sys.executable, os.path.join(ROOT, ".ci", "interface.py")], cwd=root
-        )
-    )
+def interface_of(root: str, release: str) -> dict[str, Any]:
+    """Return the output of interface.py for the checkout in `root`, by that release's manual."""
+    program = os.path.join(ROOT, ".ci", "interface.py")
+    return json.loads(subprocess.check_output([sys.executable, program, release], cwd=root))
 
 
 def still_fits(old: Parameters, new: Parameters) -> bool:
@@ -68,13 +66,13 @@ def main() -> int:
     argparse.ArgumentParser(description=__doc__).parse_args()
     with tempfile.TemporaryDirectory() as folder:
         try:
-            unpack(RELEASES[-1], folder)
+            unpack(LAST_RELEASE, folder, "README.md", "protocol.md")
         except unittest.SkipTest as missing:
             sys.exit(f"{missing}; use a clone with its whole history")
-        old = interface_of(folder)
-    broken = breaks(old, interface_of(ROOT))
+        old = interface_of(folder, folder)
+        broken = breaks(old, interface_of(ROOT, folder))
     counts = ", ".join(f"{len(old[part])} {part}" for part in old)
-    print(*broken, f"{RELEASES[-1].commit}: {counts}; {len(broken)} broken", sep="\n")
+    print(*broken, f"{LAST_RELEASE.commit}: {counts}; {len(broken)} broken", sep="\n")
     return 1 if broken else 0
 
 

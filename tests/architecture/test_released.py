@@ -1,8 +1,12 @@
 """`.ci/released.py` tells a break of the interface from an addition."""
 
 import argparse
+import contextlib
 import runpy
+import tempfile
 import unittest
+from pathlib import Path
+from unittest import mock
 
 from tools.processes import ROOT
 
@@ -41,10 +45,46 @@ class BreaksTest(unittest.TestCase):
         ):
             self.assertEqual(breaks(function=function), ["f has other parameters"])
 
-    def test_names_options_and_abbreviations_that_are_gone(self):
+    def test_names_and_options_that_are_gone(self):
         self.assertEqual(breaks(function=None), ["f is gone"])
-        self.assertIn("tool --sent is gone", breaks(options=()))
-        self.assertEqual(breaks(options=("--sent", "--size")), ["tool --s for --sent is gone"])
+        self.assertEqual(breaks(options=()), ["tool --sent is gone"])
+
+    def test_abbreviations_are_not_promised(self):
+        self.assertEqual(breaks(options=("--sent", "--size")), [])
+
+
+class ManualTest(unittest.TestCase):
+    def documented(self, pages):
+        release = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        for name, text in ({"README.md": "", "protocol.md": ""} | pages).items():
+            (release / name).parent.mkdir(parents=True, exist_ok=True)
+            (release / name).write_text(text)
+        with mock.patch.dict(INTERFACE["documented_things"].__globals__, NAMED_IN_TEXT=()):
+            return [name for name, _ in INTERFACE["documented_things"](release)]
+
+    def test_only_the_user_manual_makes_a_name_public(self):
+        names = self.documented(
+            {
+                "raftnet/docs/reference/python.md": "- `Queue.enqueue(message)`<br>\n",
+                "raftnet/docs/tasks/workflows.md": "from raftnet.tasks import sleep, step\n",
+                "raftnet/docs/internals/design.md": "from raftnet.config import Config\n",
+            }
+        )
+        self.assertEqual(
+            names,
+            [
+                "raftnet.Queue.enqueue",
+                "raftnet.AsyncQueue.enqueue",
+                "raftnet.tasks.sleep",
+                "raftnet.tasks.step",
+            ],
+        )
+
+    def test_the_tables_of_the_reference_are_read(self):
+        with contextlib.chdir(ROOT):
+            self.assertIn("POST /queues/QUEUE lines", INTERFACE["routes"]())
+            self.assertIn("raftnet_queue_paused (gauge)", INTERFACE["metrics"]())
+            self.assertIn("raftnet_queue_messages leased", INTERFACE["metrics"]())
 
 
 if __name__ == "__main__":

@@ -320,7 +320,7 @@ class Views(FiguresCase, BrowserShopCase):
         self.assertEqual((pool["celery"], pool["busy"]), ("billing@here", 2))
 
         folder = self.enterContext(tempfile.TemporaryDirectory())
-        programs.unpack(programs.VERSION_0_3_0, folder)
+        programs.unpack(programs.LAST_RELEASE, folder)
         rows = json.loads(launch.mqclient(self.servers, "tasks", "--json", root=folder).stdout)
         self.assertEqual(
             [(row["task"], row["failed"], row["running"]) for row in rows],

@@ -146,9 +146,9 @@ class Workers(SizeCase):
             self.assertCountEqual(self.inspect("two").revoked()["two@shop"], task_ids[:21_000])
         self.assertEqual(self.project.log().count(DROPPED), 1)
 
-    def test_a_worker_of_0_3_0_reads_a_compressed_task(self):
+    def test_a_worker_of_the_last_release_reads_a_compressed_task(self):
         folder = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-        programs.unpack(programs.VERSION_0_3_0, folder)
+        programs.unpack(programs.LAST_RELEASE, folder)
         self.begin()
         self.start_worker(
             "old", "--pool", "solo", variables={"PYTHONPATH": os.pathsep.join([folder, ROOT])}

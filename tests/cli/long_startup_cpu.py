@@ -12,7 +12,7 @@ import unittest
 
 from raftnet.client import Client
 from tests.support import timelimits
-from tests.upgrade.programs import RELEASES, unpack
+from tests.upgrade.programs import LAST_RELEASE, unpack
 from tools.processes import ROOT, LocalCluster, own_environment
 
 COMMIT = "1a4ef7b"
@@ -39,7 +39,7 @@ def enqueue_cpu_s(checkout: str, environment: dict[str, str]) -> float:
 class StartUpTest(unittest.TestCase):
     def test_enqueue(self):
         older, cache = (self.enterContext(tempfile.TemporaryDirectory()) for _ in range(2))
-        unpack(RELEASES[-1]._replace(commit=COMMIT), older)
+        unpack(LAST_RELEASE._replace(commit=COMMIT), older)
         cluster = self.enterContext(LocalCluster(1)).start()
         environment = own_environment() | {
             "RAFTNET_SERVERS": cluster.addresses[0],

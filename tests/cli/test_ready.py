@@ -186,13 +186,12 @@ class RealNodes(unittest.TestCase):
         leader.kill()
         self.assertEqual(run_ready(one.address, *secret)[0], 1)
 
-    def test_nodes_of_earlier_releases(self):
-        for release in programs.MIXED:
-            with self.subTest(release.commit), tempfile.TemporaryDirectory() as folder:
-                programs.unpack(release, folder)
-                with forks.none(), programs.nodes_of(folder), LocalCluster(2) as cluster:
-                    for address in cluster.start().addresses:
-                        self.assertEqual(self.until("is ready", address), 0)
+    def test_nodes_of_the_last_release(self):
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        programs.unpack(programs.LAST_RELEASE, folder)
+        with forks.none(), programs.nodes_of(folder), LocalCluster(2) as cluster:
+            for address in cluster.start().addresses:
+                self.assertEqual(self.until("is ready", address), 0)
 
 
 if __name__ == "__main__":

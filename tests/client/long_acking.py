@@ -9,7 +9,6 @@ import contextlib
 import os
 import random
 import signal
-import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
@@ -19,9 +18,7 @@ from raftnet.client.calls import consuming
 from raftnet.errors import ErrorCode
 from tests.client import asyncface
 from tests.client.test_pipelined_acks import in_block, plain
-from tests.support import forks
 from tests.support.secretfiles import secret_file
-from tests.upgrade import programs
 from tools.processes import LocalCluster, wait_until
 
 tearDownModule = asyncface.end_loop
@@ -63,7 +60,12 @@ class Case(unittest.TestCase):
         self.assert_left(queue, JOBS)
 
 
-class AnyNodeTests:
+class OneNodeTest(Case):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = cls.enterClassContext(LocalCluster(1, secret=secret_file())).start()
+        cls.other = cls.enterClassContext(Client(cls.cluster.endpoint, LIMIT_S))
+
     def test_a_stale_receipt(self):
         for queue, job in self.forms():
             lost = []
@@ -94,13 +96,6 @@ class AnyNodeTests:
         for queue, job in self.forms():
             queue.enqueue_many(map(str, range(JOBS, 600)))
             self.assert_drains(queue, job, 600, prefetch=300)
-
-
-class OneNodeTest(AnyNodeTests, Case):
-    @classmethod
-    def setUpClass(cls):
-        cls.cluster = cls.enterClassContext(LocalCluster(1, secret=secret_file())).start()
-        cls.other = cls.enterClassContext(Client(cls.cluster.endpoint, LIMIT_S))
 
     def test_a_token_with_a_prefix(self):
         for queue, job in self.forms(self.other.create_token("jobs", prefix="jobs/")):
@@ -224,22 +219,6 @@ class FullMemoryTest(Case):
         self.assertEqual(caught.exception.code, ErrorCode.FULL)
         self.assert_drains(queues[0], plain)
         self.assert_drains(queues[1], in_block)
-
-
-@programs.for_each(programs.MIXED)
-class ReleasedNodeTest(AnyNodeTests, Case):
-    @classmethod
-    def setUpClass(cls):
-        folder = cls.enterClassContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-        programs.unpack(cls.release, folder)
-        with forks.none(), programs.nodes_of(folder):
-            cls.cluster = cls.enterClassContext(LocalCluster(1, status_s=LIMIT_S)).start()
-        cls.other = cls.enterClassContext(Client(cls.cluster.endpoint, LIMIT_S))
-
-    def test_a_combined_request_falls_back_to_the_older_lease(self):
-        with mock.patch("raftnet.client.calls.state.NEWEST_AGAIN_S", 0):
-            for queue, job in self.forms():
-                self.assert_drains(queue, job)
 
 
 def held(queue):

@@ -6,7 +6,6 @@ python3 -m unittest tests.lasting.long_pagedamage
 import contextlib
 import json
 import os
-import tempfile
 import threading
 import time
 import unittest
@@ -30,10 +29,8 @@ from tests.lasting.pagednodes import (
     wait_paged,
     wait_saved,
 )
-from tests.support import forks
 from tests.support.secretfiles import secret_file
 from tests.support.timelimits import at_most
-from tests.upgrade import programs
 from tools.processes import check_digests, wait_until
 
 COUNT = 2 * BATCH
@@ -178,27 +175,6 @@ class TestCluster(DamageCase):
         restored = self.secured(1, "--restore", path).start(LIMIT_S)
         self.client = self.enterContext(Client(restored.endpoint, LIMIT_S))
         self.assert_drains("jobs", 0, COUNT)
-
-
-class TestUpgrade(DamageCase):
-    def test_a_new_and_then_an_old_node(self):
-        release = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-        programs.unpack(programs.VERSION_5, release)
-        self.enterContext(forks.none())
-        with programs.nodes_of(release):
-            _, new, old = self.begin()
-        new.kill()
-        self.damage(new, 500, delete)
-        new.start()
-        wait_until(lambda: "nothing was lost" in new.log_text(), LIMIT_S, "it is repaired")
-        self.assertIn("installed a member's snapshot", new.log_text())
-        self.client.transfer(new.address)
-        old.kill()
-        self.damage(old, 500, delete)
-        del self.ids[old]
-        with programs.nodes_of(release):
-            self.wait_voter(old.start())
-        self.assert_recovers()
 
 
 class TestSingleNode(DamageCase):

@@ -1,8 +1,7 @@
 """Runs the nearest node.py above this file, with an election timeout of 5 s.
 
 With the default timeout, a busy machine can cause an election or make a leadership transfer time
-out. `--heartbeat 1s` gives the same timeout, but slows every step that waits for a heartbeat, and
-release ea093b1 does not have it.
+out. `--heartbeat 1s` gives the same timeout, but slows every step that waits for a heartbeat.
 """
 
 import functools

@@ -1,8 +1,6 @@
 """The figures of several pools, and during outages. It needs prometheus_client."""
 
 import importlib
-import tempfile
-from pathlib import Path
 
 from raftnet.client import RefusedError
 from raftnet.client.admin import shards
@@ -11,10 +9,7 @@ from tests.oncall.cases import ShopCase
 from tests.sharding.stores import WAIT_S, clusters_of, store_of
 from tests.support import launch
 from tests.support.steadyleader import STEADY_LEADER
-from tests.upgrade import programs
 from tests.web.page.whole import Whole
-
-OLD_APP = "from raftnet import App\napp = App('shop')\napp.task(name='resize')(lambda _: 'old')"
 
 
 class PoolsTest(ShopCase):
@@ -102,25 +97,12 @@ class PoolsTest(ShopCase):
         self.wait_for(done=2)
         self.assert_missing("the figures of shard 2 are missing")
 
-    def test_an_old_pool_and_a_plain_function(self):
-        folder = self.enterContext(tempfile.TemporaryDirectory())
-        programs.unpack(programs.VERSION_5, folder)
-        Path(folder, "old.py").write_text(OLD_APP)
+    def test_a_consumer_that_is_no_pool_and_a_plain_function(self):
         self.serve(*self.enterContext(clusters_of(1)))
-        old = self.pool(target="old:app", root=folder)
-        self.assertEqual(shop.resize.enqueue(0).result(WAIT_S), "old")
-        self.assert_missing(f":{old.pid}): they come only from pools that run an app", status=3)
+        shop.resize.enqueue(0)
+        self.client.queue("shop").lease(3600, consumer="script")
+        self.assert_missing("(script): they come only from pools that run an app", status=3)
         self.client.queue("shop/slow").enqueue_many(["x"] * 5)
         self.pool("-q", "shop/slow", target="tests.oncall.shop:plain")
         self.wait_for(failed=5)
         self.assertRegex(self.cli("why").stdout, "^queue shop/slow is failing.*ValueError")
-
-    def test_an_old_node(self):
-        folder = self.enterContext(tempfile.TemporaryDirectory())
-        programs.unpack(programs.VERSION_5, folder)
-        with programs.nodes_of(folder):
-            self.serve(*self.enterContext(clusters_of(1, arguments=[])))
-        self.pool()
-        self.assertEqual(shop.resize.enqueue(0).result(WAIT_S), "resized")
-        self.assert_missing("upgrade raftnet on all nodes", status=1)
-        self.assertEqual(self.cli("why").stderr, "")

@@ -1,4 +1,4 @@
-"""Moves between real shards with little memory or disk space, and between those of a release.
+"""Moves between real shards with little memory or disk space.
 
 python3 -m unittest tests.sharding.long_capacity
 python3 -m unittest tests.sharding.long_capacity.LargeBacklog       # not part of the first
@@ -6,9 +6,7 @@ python3 -m unittest tests.sharding.long_capacity.LargeBacklog       # not part o
 
 import random
 import re
-import subprocess
 import sys
-import tempfile
 import unittest
 from unittest import mock
 
@@ -16,16 +14,11 @@ from raftnet.client import RefusedError
 from raftnet.client.admin import shards
 from raftnet.client.calls import moves as calls
 from raftnet.wire import moves
-from raftnet.wire.slots import slot_of
 from tests.sharding.stores import WAIT_S, StoreCase, clusters_of
-from tests.support import forks
 from tests.support.load import LoadThread
 from tests.support.steadyleader import STEADY_LEADER
-from tests.upgrade import programs
-from tools.processes import own_environment
 
 MB = 1_000_000
-RELEASE = programs.VERSION_4  # the first with shards
 only_linux = unittest.skipUnless(sys.platform == "linux", "nodes measure their memory on Linux")
 
 
@@ -171,52 +164,9 @@ class FullShardTest(CapacityCase):
         self.assertEqual(self.moved(keys), 10)
 
 
-class ReleaseTest(CapacityCase):
-    def setUp(self):
-        super().setUp()
-        self.old = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-        programs.unpack(RELEASE, self.old)
-        self.names = [f"customer-{number}" for number in range(100)]
-        self.expected = sum(slot_of(name.encode()) >= 512 for name in self.names)
-
-    def test_todays_command_moves_slots_between_shards_of_the_release(self):
-        with forks.none(), programs.nodes_of(self.old):
-            self.start()
-        self.fill(self.names, 1, 10_000)
-        self.succeeds("shards", "rebalance", "--max-size", "400K")
-        self.assertEqual(self.moved(self.names), self.expected)
-        self.put(2, "a", "b")
-        self.client.queue("a").configure(dead_letter="b")
-        self.fails(1, "linked.*shards move [ab] [ab] --to 1", "shards", "remove", 2)
-        self.put(1, "a", "b")
-        self.succeeds("shards", "remove", 2)
-        self.assertEqual(self.moved(self.names), 0)
-
-    def test_the_command_of_the_release_shares_the_data_of_todays_shards(self):
-        self.start()
-        self.fill(self.names, 1, 10_000)
-        subprocess.run(
-            [
-                sys.executable,
-                "mqclient.py",
-                "-s",
-                self.clusters[0].addresses[0],
-                "shards",
-                "rebalance",
-                "--max-size",
-                "400K",
-            ],
-            cwd=self.old,
-            check=True,
-            env=own_environment(),
-            capture_output=True,
-        )
-        self.assertEqual(self.moved(self.names), self.expected)
-
-
 def load_tests(loader, tests, pattern):
     return unittest.TestSuite(
-        map(loader.loadTestsFromTestCase, (BacklogTest, RebalanceTest, FullShardTest, ReleaseTest))
+        map(loader.loadTestsFromTestCase, (BacklogTest, RebalanceTest, FullShardTest))
     )
 
 

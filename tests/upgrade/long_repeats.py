@@ -1,5 +1,5 @@
 """Every route that accepts an Idempotency-Key, repeated with an equal, a shorter, a longer and a
-different request through two web processes. One of them may be of raftnet 0.3.0.
+different request through two web processes. One of them may be of the last release.
 
     python3 -m unittest tests.upgrade.long_repeats
 """
@@ -25,7 +25,6 @@ SEED = 1
 KEYED = [route for route in ROUTES if IDEMPOTENCY_KEY in route.headers]
 ENQUEUE, EXECUTE, SETTINGS = "POST /queues/{queue}", "POST /execute", "PUT /queues/{queue}"
 RUN = "POST /queues/{queue}/schedules/{name}/run"
-DETECTED = (ENQUEUE, EXECUTE, SETTINGS)  # 0.3.0 may refuse an equal repeat of these
 
 
 class Asked(NamedTuple):
@@ -162,7 +161,7 @@ class RepeatsTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         folder = cls.enterClassContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-        programs.unpack(programs.VERSION_0_3_0, folder)
+        programs.unpack(programs.LAST_RELEASE, folder)
         cluster = cls.enterClassContext(LocalCluster(1, arguments=STEADY_LEADER)).start()
         cls.client = cls.enterClassContext(Client(cluster.addresses, launch.WAIT_S))
         cls.new, cls.other, cls.old = [
@@ -218,14 +217,11 @@ class RepeatsTest(unittest.TestCase):
                 self.assertEqual(set(response.ids()) - before.keys(), added)
                 self.client.queue("bystander").enqueue_batch(["not ours"] * 20)
 
-                again = self.ask(second_web, route, scene, first)
-                if not (second_web is self.old and name in DETECTED and again.status == 422):
-                    self.assertEqual(again, response)
+                self.assertEqual(self.ask(second_web, route, scene, first), response)
                 for asked in others:
                     found = self.ask(second_web, route, scene, asked)
                     self.assertLess(found.status, 500, (asked, found))
-                    if self.old not in (first_web, second_web):
-                        self.check_repeat(route, found, response, before | stored)
+                    self.check_repeat(route, found, response, before | stored)
                 self.assertEqual(self.ask(first_web, route, scene, first), response)
                 self.assertLessEqual(scene.stored().items(), stored.items())
 

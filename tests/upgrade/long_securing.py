@@ -1,4 +1,4 @@
-"""Nodes of a release without TLS are upgraded, secured and given a new secret while a client
+"""Nodes of the last release are upgraded, secured and given a new secret while a client
 enqueues. No token or secret may be found afterwards.
 
     python3 -m unittest tests.upgrade.long_securing
@@ -16,7 +16,7 @@ from tests.support.load import LoadThread
 from tests.upgrade import programs
 from tools.processes import HOST, LocalCluster, wait_until
 
-RELEASE = programs.MIXED[0]
+RELEASE = programs.LAST_RELEASE
 QUEUE, OLD_QUEUE = "shop.jobs", "old"
 ROUND_1 = "the first round of restarts is not finished"
 ROUND_2 = "restart the listed nodes one at a time"
@@ -147,7 +147,7 @@ class SecuringTest(UserCase):
 
         self.round_2(secret)
         line = self.refusal(self.old_enqueue)
-        for advice in ("RAFTNET_URL", "--secret", "upgrade"):
+        for advice in ("RAFTNET_URL", "--secret"):
             self.assertIn(advice, line)
         return urls
 

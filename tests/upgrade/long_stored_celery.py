@@ -1,16 +1,19 @@
-"""Celery's results and tasks that 9d3394ca stored (storing_version6.py) continue. Needs Celery."""
+"""Celery's results and tasks that releases stored (storing_version6.py) continue. Needs Celery."""
 
 import unittest
 
+from tests.upgrade.programs import for_each
 from tests.upgrade.storing_version6 import CELERY_STEPS, CHORD_SIZE, call
-from tests.upgrade.test_stored_version6 import Version6Case
+from tests.upgrade.test_stored_version4 import Version4Case
+from tests.upgrade.test_stored_version6 import STORED
 
 
 def take_notes(client):
     return [note.text for note in client.queue("notes").dequeue_many(100)]
 
 
-class StoredCeleryTest(Version6Case):
+@for_each(STORED)
+class StoredCeleryTest(Version4Case):
     def check(self, client):
         folder = self.cluster.directory
         queue = client.queue("celery")

@@ -88,7 +88,7 @@ class WheelTest(unittest.TestCase):
     def test_the_manuals_command_replaces_the_newest_release(self):
         release, prefix = str(self.folder / "release"), str(self.folder / "installed")
         self.enterContext(mock.patch.dict(os.environ, PIP_COMPILE="0"))
-        programs.unpack(programs.RELEASES[-1], release, ".ci", "pyproject.toml", "*.md")
+        programs.unpack(programs.LAST_RELEASE, release, ".ci", "pyproject.toml", "*.md")
         self.call(*BUILD, "--wheel", release)
         pip(make_environment(prefix), "install", *glob.glob(f"{release}/dist/*.whl"))
         program = f"{prefix}/bin/raftnet"

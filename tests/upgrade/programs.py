@@ -28,36 +28,23 @@ class Release(NamedTuple):
     commit: str
     state_version: int
     archive: str  # made by storing.py
-    commandline: str  # the module with mqclient's `main`
-    state: str  # the module with `encode_state`
-    first_use: str  # the heading of the first commands in its README.md
+    state: str = "raftnet.machine.snapshot.state"  # the module with `encode_state`
 
 
-# fmt: off
 RELEASES = (
-    Release("ea093b1", 2, "stored.zip", "raftnet.client.commandline", "raftnet.machine.state",
-            "First use"),
-    Release("5a991f6", 3, "stored-5a991f6.zip", "raftnet.cli.commandline",
-            "raftnet.machine.snapshot.state", "Start"),
-    Release("962a945", 4, "stored-962a945.zip", "raftnet.cli.commandline",
-            "raftnet.machine.snapshot.state", "Quick start"),
-    Release("05513d5", 5, "stored-05513d5.zip", "raftnet.cli.commandline",
-            "raftnet.machine.snapshot.state", "Quick start"),
-    Release("b5e1337", 5, "stored-b5e1337.zip", "raftnet.cli.commandline",
-            "raftnet.machine.snapshot.state", "Quick start"),
-    Release("9d3394ca", 6, "stored-9d3394ca.zip", "raftnet.cli.commandline",
-            "raftnet.machine.snapshot.state", "Quick start"),
+    Release("ea093b1", 2, "stored.zip", "raftnet.machine.state"),
+    Release("5a991f6", 3, "stored-5a991f6.zip"),
+    Release("962a945", 4, "stored-962a945.zip"),
+    Release("05513d5", 5, "stored-05513d5.zip"),
+    Release("b5e1337", 5, "stored-b5e1337.zip"),
+    Release("9d3394ca", 6, "stored-9d3394ca.zip"),
+    Release("4d998c74", 6, "stored-4d998c74.zip"),
 )
-# fmt: on
 VERSION_3, VERSION_4, VERSION_5 = RELEASES[1:4]  # the first release with each state version
-VERSION_0_2_0, VERSION_0_3_0 = RELEASES[4:6]
-# The releases whose programs run beside today's: the oldest and the newest one, or those in between
-# for `.ci/measure releases`. The first of them is older than state version 4 either way.
-MIXED = (
-    RELEASES[1:-1]
-    if os.environ.get("RAFTNET_TESTS_RELEASES") == "between"
-    else (RELEASES[0], RELEASES[-1])
-)
+VERSION_0_2_0, VERSION_0_3_0, VERSION_0_4_0 = RELEASES[4:7]
+LAST_RELEASE = RELEASES[-1]  # only its programs must work together with today's
+# The last release with each state version.
+ONE_OF_EACH_STATE_VERSION = tuple({release.state_version: release for release in RELEASES}.values())
 PROGRAM = ("raftnet", "tools", "node.py", "mqclient.py")
 
 

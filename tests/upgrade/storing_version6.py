@@ -7,6 +7,8 @@ countdowns, revocations and chords. It needs Celery.
         /tmp/9d3394ca/tests/upgrade
     PYTHONPATH=/tmp/9d3394ca python3 -P -m tests.upgrade.storing_version6 ARCHIVE.zip
 
+stored-4d998c74-version6.zip was made in the same way. It also has the figures of Celery's worker.
+
 `log`, `snapshot` and `backup` hold the same state, as in storing_version5.py. Nothing in them
 expires while they are stored, because cluster time passes only while a node runs.
 """
@@ -58,6 +60,13 @@ def finished_jobs(client, folder, *options):
     )
 
 
+def celery_figures(client, folder):
+    """Return the rows that `raftnet tasks` shows for Celery's queue."""
+    return json.loads(
+        run_python(client, folder, "-m", "raftnet", "tasks", "-q", "celery", "--json")
+    )
+
+
 def enqueue_orders():
     return {"shipped": ship.enqueue(4711).id, "refused": refuse.enqueue(4712).id}
 
@@ -103,6 +112,7 @@ def store(making):
     with Client(node.endpoint) as client:
         said = fill_history(client, folder)
         said["celery"] = fill_celery(client, folder)
+        said["celery_figures"] = celery_figures(client, folder)
         said["due_ms"] = fill_delays(client)
         making.store(node, "log", "snapshot").update(said, listing=version4.listing(client))
         client.backup(os.path.join(folder, "backup"))

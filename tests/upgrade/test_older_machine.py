@@ -1,5 +1,5 @@
-"""While a cluster has nodes of a release, today's program does to the last byte what that one
-does: replies, digests, snapshots; whatever clients send, newer commands too."""
+"""A stored log of each state version replays as it did in a release of that version, to the last
+byte of the replies, digests and snapshots. The logs are random, and have newer commands too."""
 
 import json
 import subprocess
@@ -38,7 +38,7 @@ for line in sys.stdin:
 """
 
 
-@programs.for_each(programs.MIXED)
+@programs.for_each(programs.ONE_OF_EACH_STATE_VERSION)
 class OlderMachineTest(HistoryCase):
     def apply(self, *bodies: bytes, at: int | None = None) -> Applied:
         """Noted, with the digest of today's program."""

@@ -1,6 +1,6 @@
 """A newer version is put into the folder of nodes that run, and they are restarted one by one.
 
-Nodes of a release start a process of their own folder for every snapshot, whatever lies there by
+Nodes of the last release start a process of their own folder for every snapshot, whatever lies there by
 then.
 """
 
@@ -26,15 +26,14 @@ WAIT_S = 60.0
 BEFORE, AFTER = b"leased before...", b"... and after it"  # sessions
 # Commands as JSON on stdin, a line each; behind what each prints comes a line with its exit status.
 OLD_MQCLIENT = """
-import importlib, json, sys
+import json, sys
 sys.path.insert(0, sys.argv[1])
-main = importlib.import_module(sys.argv[2]).main
+from raftnet.cli.commandline import main
 for line in sys.stdin:
     print(f"\\nended {main(json.loads(line))}", flush=True)
 """
 
 
-@programs.for_each(programs.MIXED)
 class RunningNodesTest(unittest.TestCase):
     """Three nodes, a client that works all the while, and both versions of mqclient."""
 
@@ -42,21 +41,14 @@ class RunningNodesTest(unittest.TestCase):
         self.cluster = LocalCluster(3, arguments=("--keep-log", "4K"), status_s=WAIT_S)
         self.addCleanup(self.cluster.close)
         self.folder = os.path.join(self.cluster.directory, "program")
-        programs.unpack(self.release, self.folder)
+        programs.unpack(programs.LAST_RELEASE, self.folder)
         self.enterContext(programs.nodes_of(self.folder))
         with forks.none():
             self.cluster.nodes[0].start().wait_ready()  # the others need not compile it again
             self.cluster.start()
             self.old = self.enterContext(
                 subprocess.Popen(
-                    [
-                        sys.executable,
-                        "-P",
-                        "-c",
-                        OLD_MQCLIENT,
-                        self.folder,
-                        self.release.commandline,
-                    ],
+                    [sys.executable, "-P", "-c", OLD_MQCLIENT, self.folder],
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
                     stderr=subprocess.STDOUT,

@@ -1,5 +1,5 @@
 """A state of a release's version is the same under today's program and under that release: equal
-digests, and so equal replies, entry by entry. Both may run in one cluster."""
+digests, and so equal replies, entry by entry."""
 
 import json
 import subprocess
@@ -33,7 +33,7 @@ json.dump(found, sys.stdout)
 """
 
 
-@programs.for_each(programs.MIXED)
+@programs.for_each(programs.ONE_OF_EACH_STATE_VERSION)
 class SameRepliesTest(unittest.TestCase):
     def setUp(self):
         self.histories: list[tuple[dict, dict, list[str]]] = []

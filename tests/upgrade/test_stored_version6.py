@@ -1,5 +1,5 @@
-"""Files of 9d3394ca (storing_version6.py) open whole, and their history, jobs and delays continue.
-long_stored_celery.py continues Celery's tasks."""
+"""Files of 9d3394ca and 4d998c74 (storing_version6.py) open whole, and their history, jobs and
+delays continue. long_stored_celery.py continues Celery's tasks."""
 
 import unittest
 
@@ -10,13 +10,14 @@ from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands
 from tests.support import forks
 from tests.upgrade import storing_version4 as version4
-from tests.upgrade.programs import VERSION_0_3_0
+from tests.upgrade.programs import VERSION_0_3_0, VERSION_0_4_0, for_each
 from tests.upgrade.storing_version5 import work
 from tests.upgrade.storing_version6 import (
     APP,
     NEW_DELAYS_S,
     THIS_MODULE,
     call,
+    celery_figures,
     finished_jobs,
 )
 from tests.upgrade.test_stored_version4 import Version4Case
@@ -24,6 +25,10 @@ from tests.upgrade.test_stored_version4 import Version4Case
 setUpModule = forks.instead_of_starts
 
 SNAPSHOTS = ("snapshot/snapshot", "backup")
+STORED = (
+    VERSION_0_3_0._replace(archive="stored-9d3394ca-version6.zip"),
+    VERSION_0_4_0._replace(archive="stored-4d998c74-version6.zip"),
+)
 
 
 def ready_at(machine, time_ms):
@@ -37,11 +42,8 @@ def ready_at(machine, time_ms):
     return [queue.message_of(item).body for item in queue.items()]
 
 
-class Version6Case(Version4Case):
-    release = VERSION_0_3_0._replace(archive="stored-9d3394ca-version6.zip")
-
-
-class FilesTest(Version6Case):
+@for_each(STORED)
+class FilesTest(Version4Case):
     def replay(self):
         return rebuild(self.disk("log"), Config(), whole=True).machine
 
@@ -87,7 +89,8 @@ class FilesTest(Version6Case):
                 self.assertEqual(ready_at(machine, due_ms["later"]), [b"sooner", b"later"])
 
 
-class ContinuingTest(Version6Case):
+@for_each(STORED)
+class ContinuingTest(Version4Case):
     """A node and a pool of today continue with the files."""
 
     def check(self, client):
@@ -119,6 +122,20 @@ class ContinuingTest(Version6Case):
 
     def test_a_backup(self):
         self.check(self.run_alone("--restore", self.path("backup")))
+
+
+class CeleryFiguresTest(Version4Case):
+    release = STORED[1]
+
+    def test_the_figures_of_a_worker_that_has_ended(self):
+        stored = self.said["log"]["celery_figures"]
+        self.assertEqual([row["task"] for row in stored], ["fail", "mail", "square"])
+        for name in ("log", "snapshot"):
+            with self.subTest(name):
+                rows = celery_figures(self.open(name), self.cluster.directory)
+                for row, expected in zip(rows, stored, strict=True):
+                    for field in expected.keys() - {"per_minute"}:  # the rate falls as time passes
+                        self.assertEqual(row[field], expected[field], field)
 
 
 if __name__ == "__main__":

@@ -9,7 +9,6 @@ from concurrent.futures import ThreadPoolExecutor
 import django
 from django.conf import settings
 
-import raftnet.tasks
 from raftnet import Cancelled, Retry
 from raftnet.tasks import asleep, astep, current, sleep, step, then
 from tests.tasks.combined import plans, world
@@ -49,7 +48,7 @@ django.setup()
 from raftnet.tasks.django import app, base
 from tests.tasks.combined import callers
 
-_generated = durable.Tasks(raftnet.tasks, app, world)
+_generated = durable.Tasks(app, world)
 
 
 @app.task(queue="shop", attempts=1)

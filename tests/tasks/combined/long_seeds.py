@@ -60,7 +60,7 @@ def _check_options_of_django():
 
 def _unpack_release(folder):
     """Put the newest release into the folder, with today's tests for its pools to load."""
-    programs.unpack(programs.RELEASES[-1], folder)
+    programs.unpack(programs.LAST_RELEASE, folder)
     os.symlink(os.path.join(ROOT, "tests"), os.path.join(folder, "tests"))
     return folder
 

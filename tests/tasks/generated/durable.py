@@ -1,17 +1,18 @@
 """Runs a generated job as a raftnet task."""
 
+import raftnet.tasks
 from tests.tasks.generated.interpreter import SHORTCUT_S, Interpreter
 
 
 class Tasks:
-    """Declares the tasks in an app. `library` is the package raftnet.tasks of any release.
+    """Declares the tasks in an app.
 
     `world` is all that outlasts a run. It has the methods `jobs_of(path)`, `record(event, ...)`,
     `is_unlucky(step, failures)` and `shuffled(calls)`, the dict `finished` for shortcuts, and the
     factor `wait_scale`."""
 
-    def __init__(self, library, app, world):
-        self.library, self.app, self.world = library, app, world
+    def __init__(self, app, world):
+        self.app, self.world = app, world
 
         @app.task
         def generated(path, number):
@@ -45,7 +46,7 @@ class Run(Interpreter):
         self.shuffled = self.world.shuffled
 
     async def perform(self):
-        self.record("run", queue=self.tasks.library.current().queue)
+        self.record("run", queue=raftnet.tasks.current().queue)
         if not self.job.has_shortcut:
             return await self.run()
         now, finished = self.tasks.app.connection.now, self.world.finished
@@ -57,8 +58,8 @@ class Run(Interpreter):
     async def _call(self, name, *arguments, timeout=None):
         options = {} if timeout is None else {"timeout": timeout * self.world.wait_scale}
         if self.job.style == "plain":
-            return getattr(self.tasks.library, name)(*arguments, **options)
-        return await getattr(self.tasks.library, "a" + name)(*arguments, **options)
+            return getattr(raftnet.tasks, name)(*arguments, **options)
+        return await getattr(raftnet.tasks, "a" + name)(*arguments, **options)
 
     def do_step(self, path, function):
         return self._call(
@@ -77,4 +78,4 @@ class Run(Interpreter):
         )
 
     def do_then(self, path, number):
-        self.tasks.library.then(self.tasks.call(path, number, keep=0))
+        raftnet.tasks.then(self.tasks.call(path, number, keep=0))

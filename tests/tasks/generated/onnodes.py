@@ -10,7 +10,6 @@ import math
 import os
 from concurrent.futures import ThreadPoolExecutor
 
-import raftnet.tasks
 from raftnet.client import JobError
 from raftnet.tasks.steps import running
 from tests.tasks import crashtasks
@@ -55,7 +54,7 @@ class _World:
         return False
 
 
-_tasks = Tasks(raftnet.tasks, app, _World())
+_tasks = Tasks(app, _World())
 
 
 class Generated:

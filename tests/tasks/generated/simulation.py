@@ -10,7 +10,6 @@ import contextlib
 import contextvars
 import logging
 import random
-import sys
 from collections import Counter
 from unittest import mock
 
@@ -18,6 +17,7 @@ import raftnet.tasks
 from raftnet.client import JobError, NoAnswerError, RaftnetError, Reject
 from raftnet.client.values.endings import ending_after
 from raftnet.tasks.testing.memory import MemoryClient
+from raftnet.tasks.workflows import children
 from tests.tasks.generated import programs, reference, verdict, virtualloop
 from tests.tasks.generated.durable import Tasks
 
@@ -27,9 +27,9 @@ _FAULTS_MAX, _RUNS_MAX, _END_S = 6, 2000, 50_000
 _message = contextvars.ContextVar("message", default=None)  # of the calling worker
 
 
-def problems(seed, features=programs.FEATURES, libraries=(raftnet.tasks,), counts=None):
-    """Return the problems of a seed. Each run of a job uses one of the `libraries`."""
-    simulation = Simulation(seed, reference.expected(seed, features=features), libraries)
+def problems(seed, features=programs.FEATURES, counts=None):
+    """Return the problems of a seed."""
+    simulation = Simulation(seed, reference.expected(seed, features=features))
     with contextlib.ExitStack() as stack:
         for name in ("raftnet", "asyncio"):
             stack.enter_context(
@@ -39,9 +39,8 @@ def problems(seed, features=programs.FEATURES, libraries=(raftnet.tasks,), count
                     lambda record: simulation.problems.append(f"logged: {record.getMessage()}"),
                 )
             )
-        for library in libraries:  # else the parent's timer would hide a lost wake-up
-            children = sys.modules[library.ChildError.__module__]
-            stack.enter_context(mock.patch.object(children, "CHECK_S_MIN", 600))
+        # Otherwise the parent's timer would hide a lost wake-up.
+        stack.enter_context(mock.patch.object(children, "CHECK_S_MIN", 600))
         virtualloop.run(simulation.run(), seed)
     if counts is not None:
         counts.update(simulation.counts)
@@ -72,7 +71,7 @@ class Simulation:
 
     wait_scale = 1
 
-    def __init__(self, seed, expected, libraries):
+    def __init__(self, seed, expected):
         self.problems, self.counts, self.finished = [], Counter(), {}
         self.expected, self.random = expected, random.Random(f"faults {seed}")
         self.fault_share = self.random.choice((0, 0.01, 0.03, 0.1))
@@ -80,10 +79,9 @@ class Simulation:
         self.disturbed, self.crashed = set(), set()  # deliveries
         self.started, self.unsent, self.failures = set(), {}, Counter()
         self.changed = asyncio.Event()
-        self.workers = [Tasks(library, library.App("shop"), self) for library in libraries]
-        for tasks in self.workers:
-            tasks.app.attach(self.client)
-            tasks.app.connection.now = lambda: _EPOCH + self.loop.time()
+        self.tasks = Tasks(raftnet.tasks.App("shop"), self)
+        self.tasks.app.attach(self.client)
+        self.tasks.app.connection.now = lambda: _EPOCH + self.loop.time()
 
     # --- for the tasks
 
@@ -118,7 +116,7 @@ class Simulation:
         queues = [self.client.queue(name) for name in QUEUES]
         for queue in queues:
             queue.configure(delivery_limit=0, backoff="10ms", backoff_max="50ms")
-        (root,) = self.workers[0].app.enqueue([self.workers[0].call("1", 0, keep="1d")])
+        (root,) = self.tasks.app.enqueue([self.tasks.call("1", 0, keep="1d")])
         while running or any(each.inspect(1, state="all")[1] for each in queues):
             if self.loop.time() > _END_S or self.counts["run"] > _RUNS_MAX:
                 self.problems.append("the workflow does not end")
@@ -138,26 +136,23 @@ class Simulation:
         self.problems += self.judge(root)
 
     async def work(self, message):
-        tasks, value, error = self.random.choice(self.workers), None, None
+        value, error = None, None
         token = _message.set(message)
         try:
-            value = await tasks.app.run_async(message)
+            value = await self.tasks.app.run_async(message)
         except Exception as found:  # noqa: BLE001  # as a pool does
             error = found
         _message.reset(token)
         verb, _, reason = ending_after(error)
         if error and not isinstance(error, Reject | ExceptionGroup | OSError | RaftnetError):
-            self.counts["parts met by an old worker"] += 1
-            if tasks.library is raftnet.tasks or not self.disturbed:
-                self.problems.append(f"unexpected exception: {reason}")
+            self.problems.append(f"unexpected exception: {reason}")
         if not message.settled:
             {
                 "ack": lambda: message.ack(value),
                 "reject": lambda: message.reject(reason),
                 "nack": lambda: message.nack(None, reason),
             }[verb]()
-        if tasks.library is raftnet.tasks:
-            self.client.sweep(message)
+        self.client.sweep(message)
         if message.delivery in self.disturbed:
             self.wake_parents(message.json()["args"][0])
 
