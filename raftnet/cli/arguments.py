@@ -17,6 +17,7 @@ from raftnet.errors import MalformedError
 from raftnet.input.addresses import AROUND, INVISIBLE, QUOTES, read_address, read_addresses
 from raftnet.input.messageuuids import id_in_uuid
 from raftnet.input.paths import read_path
+from raftnet.input.plaintext import checked_encoding
 from raftnet.input.quantities import read_size, read_time, read_whole
 from raftnet.input.quoting import shown
 from raftnet.input.redaction import hide_tokens
@@ -172,6 +173,14 @@ def dedup_id(text: str) -> str:
     if not text:
         raise argparse.ArgumentTypeError("the deduplication id must not be empty")
     return text
+
+
+def encoding(text: str) -> str:
+    """Check the name of a text's encoding."""
+    try:
+        return checked_encoding(text)
+    except MalformedError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
 
 
 def duration(text: str) -> float:

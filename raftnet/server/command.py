@@ -224,11 +224,8 @@ def option_names() -> Names:
 def _read_config(parser: argparse.ArgumentParser, arguments: argparse.Namespace,
                  words: list[str]) -> None:
     """Take from the file every option that is not typed in `words`."""
-    def say(text: str) -> None:
-        print(f"{_PROGRAM}: {arguments.config}: {text}", file=sys.stderr)
-
     try:
-        settings = read_settings(arguments.config, _KINDS, _FLAGS, say)
+        settings = read_settings(arguments.config, _KINDS, _FLAGS)
         typed_secrets = arguments.secret
         vars(arguments).update(settings)
         parser.parse_args(words, arguments)     # sets the typed options again, and no defaults

@@ -30,16 +30,15 @@ def read_settings(
     path: str,
     kinds: Mapping[str, Callable[[str], object]],
     flags: Container[str],
-    say: Callable[[str], None],
 ) -> dict[str, object]:
     """Read the file, and return its values by the names of their options.
 
     `flags` has the options that are true or false. `kinds` has the parser of each other option.
-    `say` gets warnings about the file. Raises OSError too.
+    Raises OSError too.
     """
     parsers = kinds
     with open(path, "rb") as file:
-        settings = read_json(file.read(), say, pairs_hook=read_object)  # refuses repeated names
+        settings = read_json(file.read(), pairs_hook=read_object)  # refuses repeated names
     if not isinstance(settings, dict):
         raise MalformedError("expected a JSON object")
     options: dict[str, object] = {}

@@ -422,7 +422,7 @@ def _read_file(
     try:
         # zatt's examples have commas before closing brackets, which JSON forbids.
         without_last_commas = _LAST_COMMA.sub(rb"\1", text)
-        return _layer_of_json(read_json(without_last_commas, say, pairs_hook=read_object))
+        return _layer_of_json(read_json(without_last_commas, pairs_hook=read_object))
     except MalformedError as error:
         raise MalformedError(f"{path}: {error}") from error
 

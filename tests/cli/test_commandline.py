@@ -106,8 +106,9 @@ class CommandLineTest(CommandLineCase):
             self.assertEqual((status, err[:9]), (2, "mqclient:"), given)
         given = '[{"put": "k", "value": "ö"}]'.encode("cp1252")
         status, _, err = self.run_words("execute", "-", given=given)
-        self.assertEqual((status, len(err.splitlines())), (0, 1))
-        self.assertIn("is not valid UTF-8", err)
+        self.assertEqual((status, len(err.splitlines())), (2, 1))
+        self.assertIn("line 1 is not valid UTF-8", err)
+        self.run_words("execute", "-", given=rb'[{"put": "k", "value": "\udcf6"}]')
         self.assertEqual(self.run_words("kv", "get", "k")[1], "\udcf6\n")
         self.assertEqual(self.run_words("execute", "no such file")[0], 2)
 

@@ -1,6 +1,7 @@
 """enqueue from stdin: what became of each line; and what - and -- mean before words."""
 
 import os
+import re
 import unittest
 from unittest import mock
 
@@ -86,6 +87,29 @@ class LinesTest(CommandLineCase):
             status, out, err = self.run_words("--timeout", "0.3", "enqueue", "-q", "G", "-")
         self.assertEqual((status, out), (4, "1\n"))
         self.assertIn("lines 1 to 2: 1 enqueued, 1 refused; line 3 was possibly", err)
+
+    def test_undecodable_input_is_refused_in_one_line(self):
+        status, out, (line,) = self.enqueue(b"a", b"w\xf6rld", b"c")
+        self.assertEqual((status, out, self.cluster.messages(b"G")), (2, [], []))
+        self.assertRegex(line, "line 2 is not utf-8 .*--encoding.*--raw; no lines were enqueued")
+
+    def test_the_lines_before_undecodable_input_are_not_enqueued_again(self):
+        before, after = b"a\nb\n", b"c\nw\xf6rld\n"
+        with self.stdin_with_a_pause(before, after):
+            status, out, err = self.run_words("enqueue", "-")
+        self.assertEqual((status, out), (2, "1\n2\n"))
+        self.assertRegex(err, "line 4 is not utf-8 .*; lines 1 to 2 were enqueued")
+        place = re.search(r"--resume (\S+)", err)[1]
+        self.run_words("enqueue", "--resume", place, "--encoding", "latin-1", "-",
+                       given=before + after)
+        self.assertEqual(self.cluster.messages(), [b"a", b"b", b"c", "wörld".encode()])
+
+    def test_wrong_encodings(self):
+        for options, words in ((["--encoding", "ansi?"], "unknown encoding 'ansi?'"),
+                               (["--encoding", "cp1252", "--raw"], "pass only one")):
+            status, _, err = self.run_words("enqueue", *options, "-", given=b"a\n")
+            self.assertEqual((status, self.cluster.messages()), (2, []))
+            self.assertIn(words, err)
 
     def test_stdin_that_breaks_off(self):
         real, given = os.read, iter((b"a\nb\nc", OSError(5, "Input/output error")))

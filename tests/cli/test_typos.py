@@ -163,15 +163,17 @@ class SlipsTest(CommandLineCase):
 
     def test_lines_as_windows_saves_them(self):
         text = "a\nwörld\n\nlast\n"
-        for data in (
-            text.replace("\n", "\r\n").encode("utf-8-sig"),
-            text.replace("\n", "\r\n").encode("utf-16"),
-            text.encode()[:-1],
+        windows = text.replace("\n", "\r\n")
+        for data, *options in (
+            (windows.encode("utf-8-sig"),),
+            (text.encode()[:-1],),
+            (windows.encode("utf-16"), "--encoding", "utf-16"),
+            (text.encode("latin-1"), "--encoding", "latin-1"),
+            (windows.encode("cp1252"), "--encoding", "cp1252"),
         ):
-            *said, blank = self.run_words("enqueue", "-", given=data)[2].splitlines()
+            (blank,) = self.run_words("enqueue", *options, "-", given=data)[2].splitlines()
             self.assertIn("line 3 is blank", blank)
             self.assertEqual(self.run_words("dequeue", "-n", "all")[1], text)
-            self.assertEqual(len(said), b"\r" in data)
         data = b"\xef\xbb\xbfa\r\nb\r"
         self.assertEqual(self.run_words("enqueue", "--raw", "-", given=data)[2], "")
         self.assertEqual(self.cluster.messages(), [b"\xef\xbb\xbfa\r", b"b\r"])

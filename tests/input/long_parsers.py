@@ -38,7 +38,7 @@ from raftnet.input import addresses, quantities, timetable
 from raftnet.input.jsontext import read_json
 from raftnet.input.names import describe_name
 from raftnet.input.paths import read_path
-from raftnet.input.plaintext import clean_blocks
+from raftnet.input.plaintext import Options, clean_blocks
 from raftnet.input.rates import read_rate
 from raftnet.input.redaction import hide_tokens
 from raftnet.input.repeats import OPTIONS_MAX
@@ -78,7 +78,7 @@ def ignore(_: str) -> None:
 
 
 def document(text: str) -> Any:
-    return read_json(text.encode(), ignore, json_object)
+    return read_json(text.encode(), json_object)
 
 
 def in_file(read: Parser, text: str) -> None:
@@ -148,14 +148,15 @@ TABLE: dict[str, tuple[Parser, tuple[str, ...]]] = {
     "path": (read_path, ("$<a>", "%<a>", "<a/>")),
     "name": (describe_name, ("<\u200b>", "“<a>")),
     "hint": (lambda text: did_you_mean(text, ["enqueue", "dequeue"]), ("<e>", "<queue>")),
-    "lines": (lambda text: list(clean_blocks(iter([text.encode()]), ignore)), ("<\r\n>", "<\r>")),
+    "lines": (lambda text: list(clean_blocks([text.encode()], "utf-8", Options("", ""))),
+              ("<\r\n>", "<\r>")),
     "JSON": (document, DOCUMENTS),
     "transaction": (lambda text: encode_list(*split_document(document(text))), (
         '[<{"get":"k"},>{}]', '[{"enqueue":"q","json":[<1.0,>1]}]', '[{"ack":[<"1:1",>""]}]',
         '[{<"#":1,>"get":"k"}]', '{<"#":1,>"do":[]}', '[{"cancel":"q","ids":[<1#,>1]}]')),
     "settings": (lambda text: setting_values(normalized(document(text))),
                  ('{<"#":1,>"ttl":1}', '{"ttl":"<1>!"}')),
-    "configuration": (functools.partial(in_file, lambda path: read_settings(path, {}, (), ignore)),
+    "configuration": (functools.partial(in_file, lambda path: read_settings(path, {}, ())),
                       (*DOCUMENTS, '{"<a>":1}', '{"cluster":[<"a#:1",>"a:1"]}')),
     "zatt's configuration": (functools.partial(in_file, lambda path: settings.read(
         settings.parser().parse_args(["-c", path]), [], {}, ignore)),

@@ -23,7 +23,7 @@ NUMBERS = (
 
 def command(text):
     """Encode a transaction as /execute and the command line do."""
-    return encode_list(*split_document(read_json(text.encode(), print, json_object)))[0]
+    return encode_list(*split_document(read_json(text.encode(), json_object)))[0]
 
 
 class NumbersTest(unittest.TestCase):

@@ -112,7 +112,7 @@ class TestErrors(unittest.TestCase):
         ):
             with open(path, "w", encoding="utf-8") as file:
                 file.write(text)
-            self.refusal(read_settings, path, {}, (), print)
+            self.refusal(read_settings, path, {}, ())
         self.assertIn(
             "invalid JSON",
             self.refusal(settings.read, settings.parser().parse_args(["-c", path]), [], {}),

@@ -5,61 +5,83 @@ import unittest
 
 from raftnet.errors import MalformedError
 from raftnet.input.jsontext import read_json
-from raftnet.input.plaintext import clean_blocks
+from raftnet.input.plaintext import DEFAULT_ENCODING, Options, checked_encoding, clean_blocks
 
 CLEAN = "Ada,1\n\nwörld,2\n→ 😀,3\n"
+OPTIONS = Options("--encoding", "--raw")
+SIZES = (1, 2, 3, 5, 1 << 20)  # of the blocks
+
+
+def clean(data, size=1 << 20, encoding=DEFAULT_ENCODING):
+    blocks = [data[place : place + size] for place in range(0, len(data), size)]
+    found = clean_blocks([None, *blocks, b""], encoding, OPTIONS)
+    return b"".join(block for block in found if block is not None)
 
 
 class LinesTest(unittest.TestCase):
-    """Each text in blocks of any size."""
-
-    def clean(self, data: bytes, size: int = 1 << 20) -> tuple[bytes, list[str]]:
-        said: list[str] = []
-        blocks = [data[place : place + size] for place in range(0, len(data), size)]
-        found = clean_blocks(iter([None, *blocks, b""]), said.append)
-        return b"".join(block for block in found if block is not None), said
+    def assert_refused(self, pattern, data, encoding=DEFAULT_ENCODING):
+        for size in SIZES:
+            with self.subTest(size=size), self.assertRaisesRegex(MalformedError, pattern):
+                clean(data, size, encoding)
 
     def test_all_ways_to_save_a_text_give_the_same(self):
-        for encoding, windows, ended in itertools.product(
-            ("utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"), (False, True), (False, True)
+        for (saved, named, mark), windows, ended, size in itertools.product(
+            (
+                ("utf-8", DEFAULT_ENCODING, ""),
+                ("utf-8", DEFAULT_ENCODING, "\ufeff"),
+                ("utf-8", "utf-8-sig", "\ufeff"),
+                ("utf-16-le", "utf-16", "\ufeff"),
+                ("utf-16-be", "utf-16", "\ufeff"),
+                ("utf-16-le", "utf-16le", "\ufeff"),
+                ("utf-16-be", "utf-16be", ""),
+                ("utf-32", "utf-32", ""),
+            ),
+            (False, True),
+            (False, True),
+            SIZES,
         ):
             text = CLEAN if ended else CLEAN[:-1]
-            data = (text.replace("\n", "\r\n") if windows else text).encode(encoding)
-            if encoding == "utf-16-be":
-                data = b"\xfe\xff" + data
-            for size in (1, 2, 3, 5, 1 << 20):
-                with self.subTest(encoding=encoding, windows=windows, ended=ended, size=size):
-                    found, said = self.clean(data, size)
-                    self.assertEqual(found.decode(), text)
-                    self.assertEqual(len(said), encoding != "utf-8" or windows)
-                    self.assertEqual("Windows line endings" in "".join(said), windows)
+            data = (mark + (text.replace("\n", "\r\n") if windows else text)).encode(saved)
+            with self.subTest(saved=saved, named=named, windows=windows, ended=ended, size=size):
+                self.assertEqual(clean(data, size, named).decode(), text)
+
+    def test_encodings_of_one_byte(self):
+        self.assertEqual(clean(b"w\xf6rld\n", encoding="latin-1").decode(), "wörld\n")
+        self.assertEqual(clean(b"5 \x80\r\n", encoding="cp1252").decode(), "5 €\n")
 
     def test_the_first_line_decides(self):
-        self.assertEqual(self.clean(b"a\nb\r\nc\r\n"), (b"a\nb\r\nc\r\n", []))
-        self.assertEqual(self.clean(b"a\r\nb\nc\r\r\nd\r")[0], b"a\nb\nc\r\nd")
+        for size in SIZES:
+            self.assertEqual(clean(b"a\nb\r\nc\r\n", size), b"a\nb\r\nc\r\n")
+            self.assertEqual(clean(b"a\r\nb\nc\r\r\nd\r", size), b"a\nb\nc\r\nd")
 
-    def test_what_cannot_be_known_is_kept_and_said_once(self):
-        for size in (1, 4, 1 << 20):
-            data = "a\nb\nwörld\nwörld\n".encode("latin-1")
-            found, said = self.clean(data, size)
-            self.assertEqual((found, len(said)), (data, 1))
-            self.assertIn(
-                r"\xf6rld' is not valid UTF-8" if size > 4 else "is not valid UTF-8", said[0]
-            )
-        data = "ab\ncd\n".encode("utf-16-le")
-        found, said = self.clean(data)
-        self.assertEqual((found, len(said)), (data, 1))
-        self.assertIn("UTF-16", said[0])
-        found, said = self.clean(b"a\rb\r")
-        self.assertEqual((found, len(said)), (b"a\rb\r", 1))
-        self.assertIn("one line", said[0])
-        self.assertEqual(self.clean(b"a\r"), (b"a\r", []))
-        self.assertEqual(self.clean("cut: ö".encode()[:-1])[0], "cut: ö".encode()[:-1])
-        self.assertEqual(self.clean(b""), (b"", []))
+    def test_a_carriage_return_alone_ends_no_line(self):
+        for data in (b"", b"a\r", b"a\rb\nc\rd"):
+            for size in SIZES:
+                self.assertEqual(clean(data, size), data)
+        self.assert_refused("carriage returns but no line feeds.*--raw", b"a\rb\r")
 
-    def test_an_encoding_that_breaks_off(self):
-        with self.assertRaisesRegex(MalformedError, "after line 2"):
-            self.clean("a\nb\n".encode("utf-16") + b"c\n\n", 10)
+    def test_no_encoding_is_guessed(self):
+        advice = ".*--encoding.*--raw"
+        latin = "a\nb\nwörld\nwörld\n".encode("latin-1")
+        self.assert_refused(r"^line 3 is not utf-8 text \(byte 0xf6" + advice, latin)
+        self.assert_refused("^line 3 is not utf-8", b"\xef\xbb\xbf" + latin)
+        self.assert_refused("^line 1 is not utf-8" + advice, "a\nb\n".encode("utf-16"))
+        self.assertEqual(clean(b"a\0b\n"), b"a\0b\n")
+
+    def test_a_text_that_is_not_in_its_encoding(self):
+        self.assert_refused("^line 2 is not utf-8", "a\ncut: ö".encode()[:-1])
+        self.assert_refused("^line 1 is not utf-8", b"\xef\xbb")
+        self.assert_refused("^line 3 is not utf-16", "a\nb\n".encode("utf-16") + b"c", "utf-16")
+        self.assert_refused("^line 1 is not utf-16.*BOM", "a\nb\n".encode("utf-16-le"), "utf-16")
+        self.assert_refused("^line 1 is not utf-16.*BOM", b"a\x00\x00\xdc", "utf-16")
+        self.assert_refused(r"^line 2 is not cp1252 text \(byte 0x81", b"a\n\x81\n", "cp1252")
+
+    def test_the_names_of_encodings(self):
+        for name in ("UTF-8", "utf-16", "ISO-8859-1", "windows-1252", "shift_jis"):
+            self.assertEqual(checked_encoding(name), name)
+        for name in ("", "ansi?", "a\0", "é", "base64", "zlib", "punycode", "UTF7", "undefined"):
+            with self.subTest(name), self.assertRaisesRegex(MalformedError, "unknown encoding"):
+                checked_encoding(name)
 
 
 class JsonTest(unittest.TestCase):
@@ -67,13 +89,10 @@ class JsonTest(unittest.TestCase):
 
     def test_encodings(self):
         for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32"):
-            said: list[str] = []
-            self.assertEqual(read_json('["wörld"]\r\n'.encode(encoding), said.append), ["wörld"])
-            self.assertEqual(said, [])
-        self.assertEqual(read_json('[1,\n"ö"]'.encode("latin-1"), said.append), [1, "\udcf6"])
-        self.assertIn(r"""'"\xf6"]' is not valid UTF-8""", said[0])
-        with self.assertRaisesRegex(MalformedError, "save it as UTF-8"):
-            read_json(b"\xff\xfe[\x00\x00\xd8]\x00", said.append)
+            self.assertEqual(read_json('["wörld"]\r\n'.encode(encoding)), ["wörld"])
+        for data, line in (('[1,\n"ö"]'.encode("latin-1"), 2), (b"\xff\xfe[\x00]", 1)):
+            with self.assertRaisesRegex(MalformedError, f"line {line} .*save it as UTF-8"):
+                read_json(data)
 
     def test_reasons(self):
         for text, words in (
@@ -90,7 +109,7 @@ class JsonTest(unittest.TestCase):
             ("[" * 100_000, "invalid JSON"),
         ):
             with self.subTest(text[:9]), self.assertRaisesRegex(MalformedError, words):
-                read_json(text.encode(), self.fail)
+                read_json(text.encode())
 
 
 if __name__ == "__main__":

@@ -28,11 +28,13 @@ HELD_S_MAX = 1.0
 ERROR_BYTES_MAX = 2_000
 HEAD_BYTES = 32_000
 AS_JSON = {"Accept": "application/json"}
+AS_CP1252 = {"Content-Type": "text/plain; charset=cp1252"}
 HEADERS = (
     "Accept",
     "Accept-Encoding",
     "Authorization",
     "Content-Encoding",
+    "Content-Type",
     "Group",
     "Host",
     "Idempotency-Key",
@@ -139,8 +141,9 @@ def messages() -> Iterator[Case]:
     lines = "POST /queues/m?lines"
     yield Case("the most lines", lines, 201, b"123456789012345\n" * LINES_MAX, AS_JSON)
     yield Case("too many lines", lines, 413, b"\r\n" * (8 * MIB))
-    yield Case("too long a line", lines, 413, b"\xff" * (16 * MIB))
-    yield Case("lines in UTF-16", lines, 413, ("\u20ac" * (8 * MIB - 1)).encode("utf-16"))
+    yield Case("too long a line", lines, 413, b"x" * (16 * MIB))
+    yield Case("lines that are no text", lines, 400, b"\n" * (16 * MIB - 1) + b"\xff")
+    yield Case("lines that grow in UTF-8", lines, 413, b"\x80" * (16 * MIB), AS_CP1252)
     yield Case("lines with a key", lines, 201, b"\n" * 520_000, {"Idempotency-Key": "a"})
     yield Case(
         "lines with a key and ids",

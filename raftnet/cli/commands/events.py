@@ -55,7 +55,7 @@ COMMANDS = Commands()
 def send(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Store an event for a job, or say on stderr why the job does not accept it."""
     job = JobKeys(arguments.queue, arguments.id)
-    value = _json_given(arguments.value, output)
+    value = _json_given(arguments.value)
     # Check first whether the job waits for this event. Once the event is sent, the wait is over.
     warning = _warning_if_not_awaited(client, job, arguments.event)
     try:
@@ -74,14 +74,14 @@ def send(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     return DONE
 
 
-def _json_given(text: str, output: Output) -> bytes:
+def _json_given(text: str) -> bytes:
     """Return the event's value: `text`, or stdin if that is "-".
 
     Raise MalformedError if the value is not JSON.
     """
     data = value_given(text)
     try:
-        read_json(data, output.say)
+        read_json(data)
     except MalformedError as error:
         raise MalformedError(
             f"the event's value is {error} (write it as in '\"yes\"' or "

@@ -4,7 +4,6 @@ import argparse
 import itertools
 import json
 import os
-from collections.abc import Callable
 
 from raftnet.cli.commands import Commands, Section, argument, resume_option
 from raftnet.cli.exitstatus import DONE
@@ -86,7 +85,7 @@ def execute(client: Client, arguments: argparse.Namespace, output: Output) -> in
     if name != "-" and not _is_json(name) and not os.path.lexists(name):
         raise MalformedError(f"{shown(name)} is neither a file nor a command; execute takes a JSON "
                              "file with a transaction, or a command with its arguments")
-    operations, when = split_document(read_document(name, output.say))
+    operations, when = split_document(read_document(name))
     _tell_names([operations, when], output)
     found = [outcome_object(outcome) for outcome in client.execute(operations, when)]
     if output.as_json:
@@ -106,12 +105,11 @@ def _tell_names(lists: list, output: Output) -> None:
                 output.say_once(f"the name {shortened(json.dumps(name))} has {strange}")
 
 
-def read_document(name: str, say: Callable[[str], None]) -> object:
-    """The JSON in a file, `-` for stdin, or `name` itself where it is JSON; raises MalformedError.
-    `say` gets a line for bytes that are no UTF-8."""
+def read_document(name: str) -> object:
+    """The JSON in a file, in stdin for `-`, or in `name` itself. Raises MalformedError."""
     inline = _is_json(name)
     try:
-        return read_json(to_bytes(name) if inline else _read_file(name), say, json_object)
+        return read_json(to_bytes(name) if inline else _read_file(name), json_object)
     except MalformedError as error:
         raise MalformedError(str(error) if inline else f"{name}: {error}") from error
 

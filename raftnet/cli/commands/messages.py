@@ -39,9 +39,11 @@ _REASON = argument("--reason", metavar="TEXT", type=kinds.reason, default="",
     argument("message", metavar="MESSAGE", nargs="+", help="the text of a message, or a single - "
              "to read one message per line from stdin; every argument after -- is a message, even "
              "if it starts with -"),
+    argument("--encoding", metavar="NAME", type=kinds.encoding,
+             help="encoding of stdin, such as utf-16, latin-1 or cp1252; the messages are stored "
+             "as UTF-8 (default: UTF-8)"),
     argument("--raw", action="store_true", help="when reading stdin, keep each line byte for byte "
-             "(default: convert UTF-16 to UTF-8, and remove Windows line endings and a byte-order "
-             "mark)"),
+             "(default: decode the text, and remove Windows line endings and a byte-order mark)"),
     argument("--priority", metavar="0..7", type=kinds.priority, default=0,
              help="messages with a higher priority are delivered first (default: 0)"),
     argument("--delay", metavar="TIME", type=kinds.delay, default=0.0,

@@ -15,7 +15,7 @@ from itertools import islice
 from zlib import crc32
 
 from raftnet.cli.exitstatus import DONE, INTERRUPTED, REFUSED
-from raftnet.cli.lines.lineinput import read_lines, stdin_descriptor
+from raftnet.cli.lines.lineinput import chosen_encoding, read_lines, stdin_descriptor
 from raftnet.cli.lines.lineplace import LinePlace
 from raftnet.cli.nextcommand import command_again
 from raftnet.cli.output import Output
@@ -74,8 +74,7 @@ class _Lines:
 
     def run(self) -> int:
         """Until stdin ends, cannot be read, or nobody takes the ids."""
-        lines = read_lines(stdin_descriptor(), self._pass_over,
-                           None if self._arguments.raw else self._output.say)
+        lines = read_lines(stdin_descriptor(), self._pass_over, chosen_encoding(self._arguments))
         if not sys.stdin.isatty():          # else somebody types there
             self._output.count("lines enqueued", lambda: self._known - self._refused)
         error = None
@@ -202,35 +201,22 @@ class _Lines:
     def _ask_for_earlier(self, given: Iterator[bytes | None]) -> None:
         """Learn what became of the lines whose outcome it left open, and enqueue those that were
         not: a request at a time, as each says how many lines the next one is behind."""
-        if self._earlier.open_check is not None:
-            lines = self._read_open(given)
-            if len(lines) < self._earlier.count:
-                self._check_more_came()
-                return
-            given = iter(lines)
-        waiting: deque[bytes] = deque()
+        if not self._earlier.session:
+            return
+        waiting = deque(self._read_open(given))
+        if len(waiting) < self._earlier.count:
+            self._check_more_came()
+            return
         while self._earlier.session:
             place = self._earlier
-            size = sum(map(len, waiting))
-            while (len(waiting) < min(place.count, FRAME_COMMANDS_MAX)
-                   and size < FRAME_COMMAND_BYTES_MAX):
-                line = next(given, _END)
-                if line is _END or line is None and waiting:
+            commands = []
+            size = 0
+            for line in islice(waiting, FRAME_COMMANDS_MAX):
+                commands.append(self._encode(line))
+                size += len(line)
+                if size >= FRAME_COMMAND_BYTES_MAX:
                     break
-                if line is not None:
-                    waiting.append(line)
-                    size += len(line)
-            if not waiting:
-                self._check_more_came()
-                return
-            outcomes = self._outcomes(place, [self._encode(line) for line in waiting])
-            while len(waiting) < len(outcomes):     # it had more lines than were read by now
-                line = next(given, _END)
-                if line is _END:
-                    self._check_more_came()
-                    return                  # as if nobody had asked
-                if line is not None:
-                    waiting.append(line)
+            outcomes = self._outcomes(place, commands)
             for outcome in outcomes:
                 waiting.popleft()
                 self._take(outcome)

@@ -1,12 +1,13 @@
 """Stdin: a message per line, given as soon as it is there (`mqclient enqueue -`); or all of it.
 
 Rules: lines end with a line feed; that is no part of the message, and the last one may lack it.
-What programs of Windows add to a text is left out before (raftnet/input/plaintext.py). Reads the
+A text is first converted to UTF-8 with LF line endings (raftnet/input/plaintext.py). Reads the
 descriptor itself, because buffered readers keep back what a slow producer already wrote; where no
 system call tells whether something has come (Windows), a thread does. What cannot be read is a
 MalformedError with the reason.
 """
 
+import argparse
 import contextlib
 import os
 import queue
@@ -18,11 +19,12 @@ from collections.abc import Callable, Iterator
 from raftnet.client.blocking.threads import start_thread
 from raftnet.config import WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
-from raftnet.input.plaintext import clean_blocks
+from raftnet.input.plaintext import DEFAULT_ENCODING, Options, clean_blocks
 
 READ_BYTES = 256 * 1024
 _AHEAD = 4                  # pieces that the thread reads before they are wanted
 _CTRL_C_S = 0.1             # on Windows nothing interrupts a longer wait for a thread
+_OPTIONS = Options(encoding="--encoding, such as cp1252 or utf-16", raw="--raw")
 
 
 def stdin_descriptor() -> int:
@@ -46,11 +48,20 @@ def read_all(bytes_max: int) -> bytes:
     return b"".join(parts)
 
 
+def chosen_encoding(arguments: argparse.Namespace) -> str | None:
+    """Return the encoding that --encoding and --raw choose for `read_lines`."""
+    if not arguments.raw:
+        return arguments.encoding or DEFAULT_ENCODING
+    if arguments.encoding:
+        raise MalformedError("--raw keeps every byte, and --encoding converts them: pass only one")
+    return None
+
+
 def read_lines(descriptor: int,
                too_long: Callable[[int], None] | None = None,
-               say: Callable[[str], None] | None = None) -> Iterator[bytes | None]:
-    """The lines; a None each time when the next one has not come yet. With `say` those of the clean
-    text, and it gets a line for what was cleaned; without, every byte between two line feeds.
+               encoding: str | None = None) -> Iterator[bytes | None]:
+    """The lines; a None each time when the next one has not come yet. With `encoding` those of the
+    clean text; without, every byte between two line feeds.
 
     A line that is longer than a message may be is passed over, and its number, from 1 on, given to
     `too_long`; without that, RefusedError (TOO_LARGE) is raised, with the number.
@@ -60,7 +71,7 @@ def read_lines(descriptor: int,
     held_bytes = number = 0
     passing = False             # that line was too long
     pieces = _pieces(descriptor)
-    for data in pieces if say is None else clean_blocks(pieces, say):
+    for data in pieces if encoding is None else clean_blocks(pieces, encoding, _OPTIONS):
         if data is None:
             yield None
             continue

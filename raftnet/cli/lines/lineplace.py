@@ -7,7 +7,7 @@
     5001:CHECK:SESSION:SEQUENCE:COUNT:MINUTE:OPEN_CHECK
                             COUNT lines from there on may have been enqueued: they were sent in
                             SESSION, one command each, numbered from SEQUENCE. OPEN_CHECK is the
-                            checksum that includes them; earlier versions did not print it
+                            checksum that includes them
 
 The cluster executes each numbered command of a session only once, so those lines can be sent again.
 But it forgets an idle session. MINUTE is when the session was last used, in minutes of Unix time.
@@ -43,7 +43,7 @@ class LinePlace:
     sequence: int = 0
     count: int = 0
     minute: int = 0
-    open_check: int | None = None
+    open_check: int = 0
 
     @property
     def late(self) -> bool:
@@ -60,7 +60,6 @@ class LinePlace:
             text += f":{self.check:0{_CHECK_DIGITS}x}"
         if self.session:
             text += f":{self.session.hex()}:{self.sequence}:{self.count}:{self.minute}"
-        if self.open_check is not None:
             text += f":{self.open_check:0{_CHECK_DIGITS}x}"
         return text
 
@@ -83,7 +82,7 @@ def parse_line_place(text: str) -> LinePlace:
     """Parse the output of str(LinePlace); raise ArgumentTypeError if it is invalid."""
     parts = text.split(":")
     try:
-        if len(parts) not in (1, 2, 6, 7):  # the three forms; the last may lack OPEN_CHECK
+        if len(parts) not in (1, 2, 7):  # the three forms
             raise ValueError
         line = _number(parts[0])
         if len(parts) == 1:
@@ -95,10 +94,7 @@ def parse_line_place(text: str) -> LinePlace:
         if len(session) != SESSION_BYTES or session in (NO_SESSION, INTERNAL_SESSION):
             raise ValueError
         sequence, count, minute = map(_number, parts[3:6])
-        open_check = None
-        if len(parts) == 7:
-            open_check = _checksum(parts[6])
-        return LinePlace(line, check, session, sequence, count, minute, open_check)
+        return LinePlace(line, check, session, sequence, count, minute, _checksum(parts[6]))
     except ValueError:
         raise argparse.ArgumentTypeError(
             "expected the token that the interrupted command printed, or the number of the first "

@@ -5,6 +5,7 @@ write, and that raftnet only reads.
 """
 
 import base64
+import functools
 import json
 import re
 from collections.abc import Callable
@@ -45,7 +46,13 @@ class JsonNumber(float):
 
 def loads(text: str | bytes) -> Any:
     """Parse JSON, and keep the digits of its numbers."""
-    return json.loads(text, parse_float=parse_float)
+    # A new decoder for each call would take longer than parsing a job's message.
+    return json.loads(text, cls=_shared_decoder)  # type: ignore[arg-type]
+
+
+@functools.cache
+def _shared_decoder() -> json.JSONDecoder:
+    return json.JSONDecoder(parse_float=parse_float)
 
 
 def parse_float(text: str) -> float:

@@ -119,13 +119,21 @@ class MessagesTest(ApiCase):
         self.assertEqual((await self.post("/queues/jobs?lines=1", b"")).status, 200)
 
     async def test_lines_as_editors_save_them(self) -> None:
-        for place, (encoding, end) in enumerate(
-            (("utf-8", "\r\n"), ("utf-8-sig", "\n"), ("utf-16", "\r\n"))
+        for place, (encoding, content_type, end) in enumerate(
+            (
+                ("utf-8", "text/plain", "\r\n"),
+                ("utf-8-sig", "application/x-www-form-urlencoded", "\n"),
+                ("utf-8-sig", "text/plain;charset=UTF-8", "\n"),
+                ("utf-16", "text/plain; charset=utf-16", "\r\n"),
+                ("latin-1", 'text/csv; header=absent; Charset="ISO-8859-1"', "\n"),
+                ("cp1252", "text/plain; charset=windows-1252", "\r\n"),
+            )
         ):
             body = f"größe{end}b{end}".encode(encoding)
             for name, headers in ((f"a{place}", {}), (f"b{place}", {"idempotency_key": "x"})):
                 with self.subTest(encoding=encoding, headers=headers):
-                    await self.post(f"/queues/{name}?lines", body, **headers)
+                    target = f"/queues/{name}?lines"
+                    await self.post(target, body, content_type=content_type, **headers)
                     self.assertEqual(self.cluster.messages(name.encode()), ["größe".encode(), b"b"])
 
     async def test_raw_lines_keep_every_byte(self) -> None:

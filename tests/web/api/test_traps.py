@@ -53,9 +53,14 @@ class TrapsTest(ApiCase):
         packed = gzip.compress(b"a\nb\n", mtime=0)
         for target in ("/queues/jobs?lines", "/execute"):
             await self.refused(415, "uncompressed", "POST", target, packed, content_encoding="gzip")
-        await self.refused(
-            400, "lines&raw", "POST", "/queues/jobs?lines", "a\nb\n".encode("utf-16") + b"c"
-        )
+        lines = "/queues/jobs?lines"
+        for body in ("a\nb\n".encode("utf-16"), b"a\nw\xf6rld\n", b"a\rb\r"):
+            await self.refused(400, "lines&raw; nothing was enqueued", "POST", lines, body)
+        await self.refused(400, "line 2 is not utf-8", "POST", lines, b"a\n\xf6")
+        await self.refused(400, "charset=", "POST", lines, b"\xf6")
+        for charset in ("ansi?", "zlib", "punycode"):
+            content_type = f"text/plain; charset={charset}"
+            await self.refused(415, charset, "POST", lines, "a\n", content_type=content_type)
         await self.post("/queues/jobs?lines", "a\n", content_encoding="identity")
         await self.post("/queues/jobs", packed, content_encoding="gzip")
         self.assertEqual(self.cluster.messages(b"jobs"), [b"a", packed])
