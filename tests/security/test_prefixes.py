@@ -210,13 +210,6 @@ class NamesTest(PrefixCase):
             )
         self.assertEqual([status for status, _ in self.results("all", *lists)], [Status.OK] * 50)
 
-    def test_nothing_gets_through_before_the_state_has_the_operation_forbidden(self):
-        self.machine.state_version = 3
-        self.assertEqual(
-            self.status("shop", commands.encode_enqueue(b"bank.q", [b"m"])), Status.UNKNOWN
-        )
-        self.assertEqual(self.size(b"bank.q"), 0)
-
 
 class ListingsTest(PrefixCase):
     def test_listings_begin_and_end_with_the_prefix(self):

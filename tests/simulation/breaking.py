@@ -65,10 +65,11 @@ class Variant:
 
     def run(self, seed: int, run_ms: int, broken: bool = True) -> Caught | None:
         """One seed; None: nothing was noticed."""
+        version = STATE_VERSION if self.workers or self.shards else 1
         with self.applied() if broken else ExitStack(), mock.patch.object(
                 simulation, "draw_config", self._config), mock.patch.object(
-                simulation, "draw_work_limits", self._work_limits), mock.patch.object(
-                state, "STATE_VERSION", STATE_VERSION if self.workers or self.shards else 1):
+                simulation, "draw_work_limits", self._work_limits), mock.patch.multiple(
+                state, STATE_VERSION=version, SERVED_SINCE=version):
             profile = None
             if self.profile is not None:
                 network, every_ms, kinds = self.profile

@@ -92,7 +92,7 @@ class ClusterTest(unittest.TestCase):
     def test_page_files_get_their_lasting_names_in_an_upgrade(self):
         profile = Profile(NetworkProfile(1, 1), 700, ("power loss", "backlog", "backup"))
         cluster = SimulatedCluster(2, clients=2, profile=profile, workers=0, tiny_pages=True)
-        with mock.patch("raftnet.node.state.STATE_VERSION", 4):
+        with mock.patch.multiple("raftnet.node.state", STATE_VERSION=4, SERVED_SINCE=4):
             cluster.run_until(2_000)
         self.assertIn("snapshot.made-pages-", str([n.disk.list() for n in cluster.nodes.values()]))
         self.assertEqual(cluster.paging_counts[pagerules.SNAPSHOTS], 0)

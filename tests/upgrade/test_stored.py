@@ -148,6 +148,12 @@ class NodesTest(StoredCase):
             self.assertGreater(client.queue("new").enqueue("pay"), 10**12)
             self.assertGreater(client.kv_put("new", "1"), 10**12)
 
+    def test_three_nodes_of_which_one_is_missing(self):
+        addresses = self.start("three/1", "three/2")
+        self.assert_listing(addresses, "three")
+        with Client(addresses) as client:
+            self.assertEqual(client.leader_status().state_version, STATE_VERSION)
+
     def test_three_nodes_of_which_one_heals(self):
         addresses = self.start("three/1", "three/2", "three/3")
         contacts = self.cluster.nodes[-1].status().healing_contacts

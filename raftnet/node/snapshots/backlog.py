@@ -47,8 +47,8 @@ class Backlog:
     def paged_bytes(self) -> int:
         """The bytes that the next snapshot need not write, because it can refer to their pages.
 
-        The result is 0 while a snapshot must copy the pages: in an old cluster, or until all page
-        files have their permanent names.
+        The result is 0 while a snapshot must copy the pages: while old entries are replayed, or
+        until all page files have their permanent names.
         """
         pages = self._state.pages
         if pages is not None and self.may_refer():

@@ -39,7 +39,7 @@ _HANDSHAKE_COST = 6_000  # the cost of a handshake in `Loop.heard`: about ten fi
 _BURST_MS = ENDS_A_TURN  # allows as many evictions at once as one turn may close connections
 _NO_TOKEN = (
     "this cluster requires a token: set RAFTNET_URL to a URL from `raftnet token create`, "
-    "or use --secret FILE (upgrade raftnet if your version supports neither)"
+    "or use --secret FILE"
 )
 _WRONG_TOKEN = (
     "the token is not valid for this cluster: check RAFTNET_URL for typos, or the "

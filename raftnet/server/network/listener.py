@@ -318,9 +318,13 @@ class Listener:
         text = text[:ERROR_TEXT_MAX]
         self._actions.say("refusal", "refused %s: %s: %s", connection.name, code.name, text,
                          level=WARNING)
-        connection.send(Kind.ERROR, request_id, requests.encode_error(code, text))
+        self._end_with_error(connection, request_id, requests.encode_error(code, text), text)
+
+    def _end_with_error(self, connection: Connection, request_id: int, error: bytes,
+                        reason: str) -> None:
+        connection.send(Kind.ERROR, request_id, error)
         self._disown(connection)        # what follows in its buffers counts no more
-        connection.close_after_flush(text)
+        connection.close_after_flush(reason)
         self._end_soon(connection)
 
     def _disown(self, connection: Connection) -> bool:
@@ -343,7 +347,11 @@ class Listener:
             check_address(hello.address)        # MalformedError where it is none
             refusal = self._why_second(hello) or replica.handshake.greeted(hello)
             if refusal is not None:
-                self._refuse(connection, request_id, *refusal)
+                if refusal[0] == ErrorCode.WRONG_VERSION:       # the handshake logs that only once
+                    self._end_with_error(connection, request_id, requests.encode_error(*refusal),
+                                         "refused")
+                else:
+                    self._refuse(connection, request_id, *refusal)
                 return False
             ours = hello.cluster_id == replica.state.cluster_id and any(replica.state.cluster_id)
             if connection.identity != (hello.node_id if ours else 0):

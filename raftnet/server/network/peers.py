@@ -331,7 +331,7 @@ class Peers:
         node, config = self._node, self._config
         refusal = node.replica.handshake.greeted(hello, peer.address)
         if refusal is not None:
-            self._refused(peer, refusal[1])
+            self._refused(peer, refusal[1], is_logged=refusal[0] == ErrorCode.WRONG_VERSION)
             return
         first = connection.greeting is None
         connection.greeting = hello
@@ -373,8 +373,8 @@ class Peers:
                         or self._node.replica.state.address_of(node_id) == peer.address):
                     self._ready[node_id] = peer
 
-    def _refused(self, peer: Peer, text: str) -> None:
-        if not peer.told_mismatch:
+    def _refused(self, peer: Peer, text: str, is_logged: bool = False) -> None:
+        if not peer.told_mismatch and not is_logged:
             self._node.actions.say("connect", "refused by %s: %s", peer.address, text)
         peer.backoff_ms = self._config.dial_backoff_ms_max // 2
         peer.told_down = True       # that is what there is to tell

@@ -367,22 +367,3 @@ class QuestionTest(MemoryCase):
         self.assert_error(
             self.nodes.answer_to(self.leader, Kind.MEMORY, b"x"), ErrorCode.BAD_REQUEST
         )
-
-    def test_an_older_program_is_asked_once_a_connection(self):
-        older = self.others[0]
-        asked = []
-
-        def answer_as_older(client, request_id, body):
-            asked.append(client)
-            older.replica.reads.frame(client, request_id, Kind.MEMORY, body)
-
-        older.replica.memory.asked = answer_as_older
-        self.use(10)
-        self.use(10)
-        self.assertEqual(len(asked), 1)
-        self.assertFalse([line for line in self.leader.lines.lines if "UNKNOWN_KIND" in line])
-        self.leader.up.clear()
-        self.use(10)
-        self.assertEqual(len(asked), 2)
-        self.use(95, self.others[1])
-        self.assert_error(self.nodes.enqueue(self.leader, LARGE), ErrorCode.FULL)

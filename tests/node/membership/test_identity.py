@@ -548,6 +548,25 @@ class TestStateVersions(IdentityCase):
         self.nodes.revive(C)                # with the old program again
         self.assertIn("upgrade raftnet", self.nodes.nodes[C].state.stop_reason)
 
+    def test_no_client_is_served_until_the_lowest_version_has_begun(self):
+        """It begins although a member is missing."""
+        newer = STATE_VERSION + 1
+        self.nodes.kill(C)
+        with self.newer_program(), mock.patch.object(state_module, "SERVED_SINCE", newer):
+            for address in (A, B):
+                self.nodes.kill(address)
+                self.nodes.revive(address)
+        reasons = set()
+
+        def is_served() -> bool:
+            refusals = [node.state.why_not_serving() for node in self.nodes.alive()]
+            reasons.update(refusals)
+            return None in refusals
+
+        self.nodes.run_until(is_served)
+        self.assertEqual(self.nodes.serving().state.machine.state_version, newer)
+        self.assertIn((ErrorCode.NOT_READY, "the stored data is being upgraded"), reasons)
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -141,17 +141,6 @@ class TestSnapshots(DamageCase):
         self.assert_repaired()
         self.assertIn(FETCHED, self.lines)
 
-    def test_older_members_supply_their_snapshot(self):
-        leader, node, other = self.prepare()
-        for older in (leader.replica, other.replica):
-            older.repair.donor.asked = lambda client, number, body, older=older: older.reads.frame(
-                client, number, Kind.BODIES.value, body
-            )
-        self.spoil(node, 40)
-        self.restart(node)
-        self.assert_repaired()
-        self.assertIn(FETCHED, self.lines)
-
     def test_a_consumed_page_needs_only_a_snapshot(self):
         (node,) = self.prepare(1, verify_pause_ms=1_000)
         self.consume_and_spoil(node)

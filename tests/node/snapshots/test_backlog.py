@@ -209,7 +209,7 @@ class TestPages(BacklogCase):
     def test_a_fork_that_cannot_read_a_page_stops_the_node(self):
         """Before state version 5, it reads all pages. Any other error would leave the node running
         with a log that is never compacted."""
-        with mock.patch("raftnet.node.state.STATE_VERSION", 4):
+        with mock.patch.multiple("raftnet.node.state", STATE_VERSION=4, SERVED_SINCE=4):
             self.start(log_bytes_min=NEVER)
         self.fill()
         self.node.disk.spoil("snapshot.made-pages-1", 30_000)
