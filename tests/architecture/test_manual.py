@@ -90,8 +90,13 @@ class ManualTest(unittest.TestCase):
     def test_state_versions_are_only_under_upgrade(self):
         self.assertEqual(
             places(r"(?i)state[\s_]version|of\sthe\sreplicated\sstate", ["README.md", *PAGES]),
-            {("operating/upgrade.md", heading) for heading in ("state-versions", "older-releases")},
+            {("operating/upgrade.md", "state-versions")},
         )
+
+    def test_only_the_changelog_names_a_release_before_the_last(self):
+        pages = ["README.md", "protocol.md", *ALL_PAGES]
+        found = {page for page, _ in places(r"(?<![.\d])0\.[123]\.0\b", pages)}
+        self.assertEqual(found, {"changelog.md"})
 
     def test_no_table_cell_holds_a_paragraph(self):
         cells = [

@@ -28,7 +28,7 @@ BLOCKS = {
     "python3 tools/encode.py peek -n 2 --local 127.0.0.1:6003": "continues with those nodes",
     "python3 -m tests.crash --rounds 3": "is slow: long_readme.py runs it",
     "python3 -m venv .venv": "`pip install` needs packages from elsewhere: long_readme.py runs it",
-    "python3 -m venv /opt/raftnet": "as `pip install`",
+    "VENV=/opt/raftnet-": "as `pip install`; tests/upgrade/long_wheel.py runs it",
     "pip install redis nats-py": "as `pip install`: tests/tools/test_clientcost.py runs it alone",
     "pip install boto3": "as `pip install`: `.ci/measure sqs` does the same",
     "pip install 'celery": "as `pip install`: `.ci/measure results` runs raftnet's kinds",

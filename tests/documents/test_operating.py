@@ -15,7 +15,6 @@ setUpModule = forks.instead_of_starts
 
 FOLDER = "raftnet/docs/operating"
 PAGES = ("web.md", "nodes.md", "backup.md", "upgrade.md", "../troubleshooting/recovery.md")
-SKIPPED = (*BLOCKS, "/opt/raftnet/bin/pip install")  # tests/upgrade/long_wheel.py runs the last
 
 
 @unittest.skipIf(shutil.which("openssl") is None, "the program openssl is missing")
@@ -31,7 +30,7 @@ class OperatingTest(unittest.TestCase):
         has_curl = shutil.which("curl") is not None
         with Terminal() as terminal:
             for block in found:
-                if not is_among(block, SKIPPED) and (has_curl or blocks.program(block) != "curl"):
+                if not is_among(block, BLOCKS) and (has_curl or blocks.program(block) != "curl"):
                     terminal.read(block)
         if not has_curl:
             self.skipTest("all but the examples with curl, which this machine lacks")

@@ -90,7 +90,8 @@ class WheelTest(unittest.TestCase):
         self.enterContext(mock.patch.dict(os.environ, PIP_COMPILE="0"))
         programs.unpack(programs.LAST_RELEASE, release, ".ci", "pyproject.toml", "*.md")
         self.call(*BUILD, "--wheel", release)
-        pip(make_environment(prefix), "install", *glob.glob(f"{release}/dist/*.whl"))
+        pip(make_environment(f"{prefix}-old"), "install", *glob.glob(f"{release}/dist/*.whl"))
+        os.symlink(f"{prefix}-old", prefix)
         program = f"{prefix}/bin/raftnet"
         old = self.call(program, "--version").stdout.split()[1]
         self.enterContext(
