@@ -104,7 +104,7 @@ __all__ = [
     "SoftTimeLimit", "StateRefusedError", "Statistics", "Status", "StorageError", "Table",
     "TokenRow", "Waiter", "Watching", "unwrap_sqs"]
 
-# Pickles of released versions, and their running worker pools, name these modules.
+# Stored pickles name these modules.
 sys.modules.update({f"{__name__}.{old}": sys.modules[moved.__module__] for old, moved in (
     ("operations", Message), ("receipts", LeasedMessage), ("backup", HeldSnapshot),
     ("changes", Changed))})

@@ -280,7 +280,7 @@ class Queue:
         """How much is ready, delayed, leased, and all settings. Read a setting by its name in
         `configure`, as settings["ttl"], or by its Setting; settings.by_name() returns all.
         `behind` counts the messages that wait for their turn in one of the `groups`."""
-        return self._perform(queues.describe(self._caller, self._name, local))
+        return self._perform(queues.describe(self._name, local))
 
     def leases(self, limit: int = _SHOWN_MAX,
                local: str | None = None) -> tuple[int, list[LeaseUnderWay]]:

@@ -107,7 +107,7 @@ def _old_queues(caller: CallerState, leader: str, statistics: Statistics) -> Ste
         name = to_bytes(row.name)
         try:
             is_exempt = yield from _is_exempt(caller, leader, name, old_before_ms)
-        except RefusedError:  # the queue has moved to another shard, or a node is too old
+        except RefusedError:  # the queue has moved to another shard
             continue
         if not is_exempt:
             old_queues.append(
@@ -148,7 +148,7 @@ def _old_candidates(rows: list[QueueStatistics], statistics: Statistics) -> list
 def _is_exempt(caller: CallerState, leader: str, name: bytes, old_before_ms: int) -> Steps[bool]:
     """Return whether old ready messages are normal in a queue, because a limit slows its deliveries
     or because it holds dead letters. A time before `old_before_ms` counts as old."""
-    description = yield from queues.describe(caller, name, leader)
+    description = yield queues.describe(name, leader)
     settings = description.settings
     if settings.get(Setting.RATE_PER_DAY) or settings.get(Setting.LEASED_MAX):
         return True
@@ -208,7 +208,7 @@ def _crowded_queues(
     for row in candidates[:CHECKED_MAX]:
         name = to_bytes(row.name)
         try:
-            description = yield from queues.describe(caller, name, leader)
+            description = yield queues.describe(name, leader)
             usage = _usage_if_near_limit(name, description)
             if usage is None:
                 continue

@@ -1,6 +1,6 @@
 """The findings of `why` about the wall clock: nodes whose clocks differ, and tokens that expire.
 
-Both come from the nodes' statistics. Older nodes do not report them, and are left out.
+Both come from the nodes' statistics.
 
 `now` is the polled cluster, and `now.look` has each node's answers by the address that was asked.
 `before`, an earlier poll, is not needed here. A node's `unix_ms` is its wall-clock time in its

@@ -17,7 +17,7 @@ from raftnet.wire.text.limits import DISK, SHORT_DISK, near_limits
 # A disk is low on space if less than this share of it is free, and less than _AMPLE_BYTES.
 _WANTED_SHARE = 0.1
 _AMPLE_BYTES = 1 << 30
-_WANTED_BYTES_WITHOUT_SIZE = 64 << 20  # nodes before 0.4.0 do not report their disk's size
+_WANTED_BYTES_WITHOUT_SIZE = 64 << 20  # if the system does not report the disk's size
 # Deleting less than this share of the free space that a disk should have is pointless.
 _HELPFUL_SHARE = 0.05
 

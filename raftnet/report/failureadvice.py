@@ -43,9 +43,8 @@ def _fail_as_a_whole(tasks: list[TaskFigures]) -> bool:
         if _is_working(task):
             return False
         combined.add(task)
-    # A few jobs that keep failing may only have bad arguments. Pools of version 0.2.0 publish no
-    # job ids, so this check is skipped for them.
-    if combined.failed_ids and len(set(combined.failed_ids)) < _JOBS_MIN:
+    # A few jobs that keep failing may only have bad arguments.
+    if len(set(combined.failed_ids)) < _JOBS_MIN:
         return False
     return failing(combined.periods) is not None
 

@@ -2,8 +2,8 @@
 pause. None is marked as `wrong`, because the cluster itself works.
 
 While the leader scans its queues, it writes a *note* about each queue with such a problem
-(node/serving/queuenotes.py). The notes arrive in its statistics. Older nodes write none, and a
-token with a prefix cannot read statistics. In a note about dead letters, `queue` is the dead-letter
+(node/serving/queuenotes.py). The notes arrive in its statistics, which a token with a prefix cannot
+read. In a note about dead letters, `queue` is the dead-letter
 queue and `origin` the queue that they came from. In other notes `origin` is empty.
 """
 

@@ -1,7 +1,7 @@
 """The findings of `why` about schedules.
 
 Only the leader knows its clock, its zones and why a tick was refused, so it names the stuck
-schedules in its statistics. Older nodes do not, and a token with a prefix cannot read statistics.
+schedules in its statistics. A token with a prefix cannot read statistics.
 
 A *tick* is one due time of a schedule. `now` is the polled cluster, `now.look` has the nodes'
 answers, and `now.server` is the leader's address. `before`, an earlier poll, is not needed here.

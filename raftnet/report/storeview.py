@@ -19,15 +19,14 @@ from raftnet.errors import RaftnetError
 from raftnet.report.clusterview import Look
 from raftnet.report.statusview import ask_each, named_by
 from raftnet.wire.frames import Kind
-from raftnet.wire.operations import Operation
+from raftnet.wire.operations import SERVED_SINCE
 from raftnet.wire.requests import NodeStatus
 from raftnet.wire.shards import ShardMap, View
 
 
 def has_view(status: NodeStatus) -> bool:
-    """Return whether the node can report a view: it belongs to a cluster, and that cluster's state
-    version supports the operation SHARDS, which reads the view."""
-    return bool(status.members) and status.state_version >= Operation.SHARDS.row.since
+    """Return whether the node can report a view: it belongs to a cluster that is served."""
+    return bool(status.members) and status.state_version >= SERVED_SINCE
 
 
 def with_views(look: Look, endpoint: Endpoint, timeout_s: float, deadline: float) -> Look:
@@ -50,7 +49,7 @@ def with_views(look: Look, endpoint: Endpoint, timeout_s: float, deadline: float
     answered = look.answered
     best = {}  # the address to ask, by cluster id
     for address in sorted(answered, key=preference):  # a better node replaces an earlier one
-        if has_view(answered[address]):  # not if it has no cluster yet, or is too old
+        if has_view(answered[address]):  # not if it has no cluster yet
             best[answered[address].cluster_id] = address
     if not best:
         return look._replace(views={})

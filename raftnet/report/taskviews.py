@@ -144,8 +144,7 @@ def missing(figures: Figures) -> list[str]:
     if others:
         texts.append(
             f"there are no figures for {_named(others, 'consumer')}: they come only from "
-            "pools that run an app with raftnet 0.2.0 or later, and from Celery workers "
-            "with 0.4.0 or later"
+            "pools that run an app, and from Celery workers"
         )
     return texts
 

@@ -94,7 +94,7 @@ def with_queue_notes(look: Look, endpoint: Endpoint, timeout_s: float,
     told = look.statistics.get(view.server) if view.leader is not None else None
     if told is None or not (told.numbers.get("queues") or key_count(told)):
         return look
-    page = Page(LARGEST_NAMED, order="held_bytes")      # an older leader ranks only these rows
+    page = Page(LARGEST_NAMED, order="held_bytes")
     told = decode_statistics_reply(ask_node(
         endpoint.only(view.server), Kind.STATISTICS, encode_statistics(page),
         Kind.STATISTICS_REPLY, deadline, timeout_s))
@@ -125,7 +125,7 @@ def memory_of(told: Statistics) -> MemoryUse | None:
 
 
 def _ask_memory(node: Endpoint, deadline: float, usual_s: float) -> MemoryUse | None:
-    """The same of memory alone; None also where its program is older than that question."""
+    """The same of memory alone."""
     try:
         return decode_memory_reply(ask_node(node, Kind.MEMORY, b"", Kind.MEMORY_REPLY, deadline,
                                             usual_s))

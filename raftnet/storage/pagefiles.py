@@ -395,8 +395,8 @@ class PageFiles:
         new files permanent names at once. Returns True if no file needed renaming.
 
         Call this before a snapshot refers to pages. Before the first call, all new files have
-        provisional names, which every release of raftnet removes at startup. So until then, going
-        back to an older release leaves no page file behind.
+        provisional names, which a node removes at startup. So a repair that fails before then
+        leaves no page file behind (node/repair/alone.py).
         """
         self._uses_permanent_names = True
         # `file_number` is 0 for any name that is not permanent.

@@ -205,7 +205,7 @@ class App(Application):
 
     def workers(self) -> "list[PoolInfo]":  # noqa: UP037
         """Return the running pools that serve the app's queues, each with its running jobs. Pools
-        report every few seconds, and those of 0.1.0 do not. In a test, there are none."""
+        report every few seconds. In a test, there are none."""
         from raftnet.client.calls.surveys import figures  # most programs do not need it
 
         if self.connection.is_testing:

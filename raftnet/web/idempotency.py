@@ -312,8 +312,6 @@ class _Capacity:
         try:
             async with asyncio.timeout(_REFRESH_S):
                 self._limits = (await shardmap.statistics(self._client, self._shard)).limits
-        except RefusedError:  # a node of a version that has no statistics
-            self._limits = ()
         except RaftnetError, TimeoutError:
             return  # the requests themselves will report that there is no leader
         finally:

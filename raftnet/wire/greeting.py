@@ -14,7 +14,7 @@ SHARDING_AT = 3  # the offset of the Sharding byte in the body of a HELLO_REPLY
 class Sharding(IntEnum):
     """Whether the cluster is a shard, in a node's HELLO_REPLY to a client."""
 
-    NO = 0  # nodes of earlier releases also send this value
+    NO = 0
     SHARD = 1
     UNKNOWN = 2  # the node has not applied its log since it started
 

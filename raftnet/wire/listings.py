@@ -114,7 +114,7 @@ class Listed(InspectedWith):
 
     state       "ready", "delayed", "leased" or "behind"
     retrying    whether it is delayed after a failed delivery
-    waiting     whether it was released with a delay; before state version 5 it is `retrying`
+    waiting     whether it was released with a delay
     due_ms      when its delay or its lease ends; otherwise 0
     size        the length of the whole body, of which `message` may be only the start
     delivery, taken_ms, consumer        its lease; otherwise 0, 0 and b""

@@ -61,7 +61,7 @@ class OutOfTheParsers(unittest.TestCase):
         self.assertEqual(len(offered("")), len(parsers.commands_of(PARSER)) - len(UNLISTED))
 
     def test_the_servers_on_the_line_are_asked(self):
-        for words in (["-s", "h:1", "size"], ["size", "--servers=h:1"], ["--se=h:1", "size"]):
+        for words in (["-s", "h:1", "size"], ["size", "--servers=h:1"], ["--ser=h:1", "size"]):
             self.assertEqual(completion.find_place(PARSER, words).servers, "h:1")
 
     def test_files(self):

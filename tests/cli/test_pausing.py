@@ -30,7 +30,3 @@ class PauseTest(JobsCase):
         self.assertEqual(self.out("queues"), "")
         self.assert_one_line(0, "had no messages", "pause", "-q", "mial")
         self.assertTrue(self.run_words("unpause", "-q", HOSTILE)[2][:-1].isprintable())
-
-    def test_older_nodes_give_a_clear_error(self):
-        self.cluster.machine.state_version = 4
-        self.assert_one_line(1, "paused: ", "pause", "-q", "mail")

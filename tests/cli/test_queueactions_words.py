@@ -84,28 +84,6 @@ class WordsTest(unittest.TestCase):
         self.assertEqual((status, out), (0, "1\n"))
         self.assertIn("the remaining messages (11000) are not dead letters", err)
 
-    # Of older nodes, which look at ten messages for each that they may move.
-
-    def test_a_redrive_says_what_it_did_not_look_at(self):
-        self.cluster.machine.state_version = 2
-        self.dead_letters_behind(plain=10, dead=3)
-        status, out, err = self.run_words("redrive", "-q", "dead", "-n", "1")
-        self.assertEqual((status, out), (3, "0\n"))
-        self.assertRegex(err, r"^mqclient: the first 10 of 13 messages are not dead "
-                         r"letters, .*increase -n.*--to QUEUE.*\n$")
-        status, out, err = self.run_words("--json", "redrive", "-q", "dead", "-n", "2")
-        self.assertEqual((status, json.loads(out), err), (0, {"moved": 2, "left": 11}, ""))
-        self.assertEqual(self.run_words("redrive", "-q", "dead", "-n", "20")[:2], (0, "1\n"))
-
-    def test_a_redrive_that_cannot_reach_far_enough(self):
-        self.cluster.machine.state_version = 2
-        self.dead_letters_behind(plain=11_000, dead=1)
-        status, out, err = self.run_words("redrive", "-q", "dead")
-        self.assertEqual((status, out), (3, "0\n"))
-        self.assertIn("the first 10000 of 11001 messages are not dead letters", err)
-        self.assertIn("--to QUEUE", err)
-        self.assertNotIn("increase -n", err)
-
     def test_a_redrive_of_what_came_from_nowhere(self):
         self.dead_letters_behind(plain=3, dead=2)
         status, out, err = self.run_words("redrive", "-q", "dead")

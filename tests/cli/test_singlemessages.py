@@ -310,7 +310,7 @@ class ChangeTest(MessagesCase):
         self.assertEqual(round((message.due_ms - now_ms) / 3_600_000), 48)
         self.assertEqual(self.typed("promote --delay 31d 6")[0], 2)
         self.cluster.machine.state_version = 5
-        self.assertIn("needs state version 6", self.typed("promote --delay 1s 6")[2])
+        self.assertIn("upgrade raftnet on all nodes", self.typed("promote --delay 1s 6")[2])
 
     def test_the_advice_for_a_dead_letter_works(self):
         self.queue.configure(dead_letter="-my $failed")

@@ -236,17 +236,6 @@ Use --all to show message totals, limits, members, latencies and counters.
         )
         self.assertEqual((found["newer"], found["numbers"]["term"]), ({"y": {"x": 1}}, 3))
 
-    def test_a_node_that_is_too_old(self):
-        status, out, err = self.run_words("stats", "--local", self.follower.address)
-        self.assertEqual((status, out), (1, ""))
-        self.assertIn(
-            f"{self.follower.address} runs a version of raftnet that has no statistics: "
-            "upgrade that node",
-            err,
-        )
-        self.cluster.leader = self.follower.address
-        self.assertEqual(self.run_words("stats")[0], 1)
-
     def test_the_library(self):
         with Client([self.follower.address]) as client:
             found = client.statistics(queues=9, order="ready_bytes", has_ready=True)

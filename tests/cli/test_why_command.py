@@ -27,6 +27,7 @@ class WhyCommandTest(unittest.TestCase):
         self.addCleanup(self.cluster.close)
         self.leader, self.follower, third = (self.cluster.node() for _ in range(3))
         self.third = third
+        self.enterContext(mock.patch.object(cluster, "_figures", return_value=None))  # no pools
 
     def test_command(self):
         # all three play node 7, which is a member of none: only the way of the command counts

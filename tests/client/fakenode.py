@@ -302,7 +302,7 @@ class _Connection:
         if kind == Kind.MEMORY:
             self.answer(Kind.MEMORY_REPLY, request_id, encode_memory_reply(MemoryUse(0, 0, False)))
             return True
-        if kind in (Kind.STATISTICS, Kind.SURVEY):  # without a handler: its program is older
+        if kind in (Kind.STATISTICS, Kind.SURVEY):  # without a handler
             text = requests.encode_error(ErrorCode.UNKNOWN_KIND, f"no request has kind {kind:d}")
             self.answer(Kind.ERROR, request_id, text)
             return True

@@ -11,7 +11,6 @@ from raftnet.client.calls import (
     keys,
     leases,
     queues,
-    state,
 )
 from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.calls.state import CallerState, ClientState
@@ -19,7 +18,7 @@ from raftnet.client.calls.steps import Command, Items, Question, result_of
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.values.receipts import LeasedMessage
-from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
+from raftnet.errors import MalformedError, NoAnswerError, RefusedError
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands, kvcommands, queueresults, requests
 from raftnet.wire.commands import Status
@@ -121,32 +120,6 @@ class MessagesTest(CallsCase):
             leases.lease(self.caller, b"q", 0.001, 1, 0.0, None), (Status.CANCELLED, b""), message
         )
         self.assertEqual(found.receipt, "1:2")
-
-
-class NewestFormsTest(CallsCase):
-    """A node that does not know them is not asked again and again."""
-
-    def lease(self, *answers: tuple) -> list:
-        return self.perform(leases.lease(self.caller, b"q", 5.0, 1, 0.0, None), *answers)
-
-    def test_the_older_form_then_and_for_a_while(self) -> None:
-        none = Status.EMPTY, b""
-        now = [1000.0]
-        with mock.patch.object(state, "clock", lambda: now[0]):
-            self.lease(TOO_OLD, none)
-            self.lease(none)
-            now[0] += state.NEWEST_AGAIN_S
-            self.lease(none)
-        self.assertEqual(
-            self.codes(),
-            [Operation.LEASE_WITH, Operation.LEASE, Operation.LEASE, Operation.LEASE_WITH],
-        )
-
-    def test_another_refusal_is_the_users(self) -> None:
-        with self.assertRaises(RefusedError) as caught:
-            self.lease((Status.LIMIT, b"leases_max"))
-        self.assertEqual(caught.exception.code, ErrorCode.TOO_LARGE)
-        self.assertEqual(self.codes(), [Operation.LEASE_WITH])
 
 
 class PiecesTest(CallsCase):

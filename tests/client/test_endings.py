@@ -167,23 +167,6 @@ class SettlingTest(test_consuming.ConsumerCase):
             dict.fromkeys("0234", 1),
         )
 
-    def test_an_older_cluster(self):
-        self.cluster.machine.state_version = 3
-        first, second, third = self.queue.lease(60, 3)
-        self.assertEqual(self.client.release(first, reason="unseen"), [Outcome.DONE])
-        with self.assertRaisesRegex(RefusedError, "^reject requires .* upgrade"):
-            second.reject()
-        with self.assertRaisesRegex(RefusedError, "upgrade"):
-            self.client.execute([{"reject": second}])
-        self.assertEqual((second.settled, second.ack()), (False, Outcome.DONE))
-        with self.assertRaisesRegex(RefusedError, "upgrade"), third:
-            raise Reject("bad")
-        self.assertEqual(self.queue.describe().delayed, 1)
-        self.now.let_pass(1)
-        self.until(lambda: self.queue.describe().delayed == 0)
-        self.assertEqual(sorted(self.reasons()), [("0", "unseen"), ("2", "bad")])
-        self.assertIsNotNone(self.queue.lease(60)[0].sent, "the newest lease is still used")
-
     def test_a_loop_never_acknowledges_a_refused_reject(self):
         self.cluster.machine.state_version = 3
         for message in self.queue.consume(wait_s=0, prefetch=1):
@@ -202,11 +185,6 @@ class SettlingTest(test_consuming.ConsumerCase):
     def test_leaving_a_loop_counts_only_the_current_message(self):
         self.leave_a_loop()
         self.assertEqual((self.left(), self.reasons(), self.dead()), ("234", [], [("1", "")]))
-
-    def test_leaving_a_loop_on_an_older_cluster_counts_all(self):
-        self.cluster.machine.state_version = 3
-        self.leave_a_loop()
-        self.assertEqual((self.left(), self.dead()), ("34", [("1", ""), ("2", "")]))
 
     def test_stopping_a_loop_makes_no_dead_letters(self):
         self.queue.configure(delivery_limit=1)

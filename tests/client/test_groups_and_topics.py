@@ -132,34 +132,6 @@ class FeaturesTest(unittest.TestCase):
                 call()
         self.assertEqual(self.cluster.bodies, [])
 
-    def test_older_nodes_refuse_every_new_call(self):
-        queue, client = self.queue, self.client
-        for version in (2, 3):
-            self.cluster.machine.state_version = version
-            for number, call in enumerate(
-                (
-                    lambda: queue.enqueue("a", group="g"),
-                    lambda: queue.submit("a"),
-                    lambda: queue.enqueue_many(["a"], group="g"),
-                    lambda: client.ack("1:1", 1),
-                    lambda: client.execute([{"ack": "1:1", "result": 1}]),
-                    lambda: queue.configure(rate=1),
-                    lambda: queue.subscribe("t"),
-                    lambda: queue.schedule("s", "a", 1),
-                    client.subscriptions,
-                    client.schedules,
-                )
-            ):
-                with (
-                    self.subTest(version=version, call=number),
-                    self.assertRaisesRegex(RefusedError, "^.*upgrade raftnet on all nodes.*$"),
-                ):
-                    call()
-            found = queue.describe()
-            self.assertEqual(
-                (found.ready, found.behind, found.groups, found.subscribers, found.bound), (0,) * 5
-            )
-
     def test_subscriptions(self):
         pairs = [(topic, queue) for topic in ("t", "tt", "u") for queue in ("a", "aa", "b")]
         for topic, queue in pairs:

@@ -53,7 +53,7 @@ class LateTest(unittest.TestCase):
     def test_soon_it_is_executed_if_it_never_was(self):
         self.assertEqual(self.enqueue(self.lose(fakenode.SILENT_BEFORE), minutes=3), 1)
 
-    def test_tokens_of_earlier_versions(self):
+    def test_a_token_without_a_time(self):
         session, sequence, number = self.lose(fakenode.SILENT_BEFORE)
         self.assertEqual(self.enqueue((session, sequence, number & 0xFFFFFFFF), minutes=9), 1)
 

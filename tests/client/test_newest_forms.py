@@ -55,19 +55,7 @@ class SentTest(NewestFormsCase):
         (found,) = json.loads(self.run_words("--json", "inspect")[1])
         self.assertEqual(found["sent_ms_ago"], 8_000)
 
-    def test_older_nodes_are_asked_in_the_older_form(self) -> None:
-        self.cluster.machine.state_version = 2
-        queue = self.client().queue("q")
-        queue.enqueue_batch(["a", "b", "c"])
-        self.asked()
-        messages = queue.lease(60) + queue.lease(60)
-        self.assertEqual([message.sent for message in messages], [None, None])
-        self.assertEqual(self.asked(), [Operation.LEASE_WITH, Operation.LEASE, Operation.LEASE])
-        _, (message,) = self.client().queue("q").inspect()
-        self.assertEqual((message.message, message.sent_ms), (b"c", 0))
-        self.assertEqual(self.client().execute([{"lease": "q", "seconds": 5}])[0][0].text, "c")
-
-    def test_what_an_older_program_asked_for_can_be_resumed(self) -> None:
+    def test_a_stored_reply_in_the_plain_form_can_be_resumed(self) -> None:
         self.run_words("enqueue", "a")
         with mock.patch.object(queuecommands, "newest_form", lambda command: command):
             client = self.client(timeout_s=0.2)
@@ -140,21 +128,6 @@ class WholeQueueTest(NewestFormsCase):
         client.queue("r").enqueue("y")
         self.assertEqual(client.queue("late").dequeue(wait_s=10).text, "y")
         self.assertEqual(client.queue("q").describe().ready, 0)
-
-    def test_older_nodes_cannot(self) -> None:
-        self.cluster.machine.state_version = 2
-        self.run_words("enqueue", "-q", "q", "a")
-        self.assertNotIn("expired", self.run_words("describe", "-q", "q")[1])
-        for words in (
-            ["purge", "-q", "q", "--leased"],
-            ["redrive", "-q", "q", "--id", "1"],
-            ["configure", "-q", "q", "--ttl", "5", "--expired", "drop"],
-        ):
-            with self.subTest(words):
-                status, out, err = self.run_words(*words)
-                self.assertEqual((status, out, len(err.splitlines())), (1, "", 1))
-                self.assertIn("upgrade raftnet on all nodes", err)
-        self.assertEqual(self.run_words("peek", "-q", "q")[1], "a\n")
 
 
 if __name__ == "__main__":

@@ -185,32 +185,19 @@ class PausingTest(unittest.TestCase):
         self.assertEqual(self.cluster.messages(), [b"a", b"b"])
 
     def test_at_the_session_limit(self):
-        for version in self.cluster.machine.state_version, 2:  # in 2, closed sessions count
-            self.cluster.machine.state_version = version
-            self.sessions._config.sessions_max = 100
-            queue = self.new_client().queue(f"version {version}")
-            queue.enqueue("a")
-            queue.enqueue_many(["b"])
-            self.fill_sessions()
-            with self.assertRaises(RefusedError) as refused:
-                self.new_client().queue().enqueue("of a new client")
-            self.assertEqual(refused.exception.code, ErrorCode.SESSION_LIMIT)
-            for _ in range(2):
-                self.pause(30)
-                queue.enqueue("c")
-                queue.enqueue_many(["d", "e"])
-            self.assertEqual(b"".join(self.cluster.messages(b"version %d" % version)), b"abcdecde")
-
-    def test_a_session_that_another_copy_has_closed_is_not_continued(self):
-        self.cluster.machine.state_version = 2
-        self.queue.enqueue("a")
+        self.sessions._config.sessions_max = 100
+        queue = self.new_client().queue("limited")
+        queue.enqueue("a")
+        queue.enqueue_many(["b"])
         self.fill_sessions()
-        (session,) = self.sessions.by_id
-        self.cluster.apply(requests.encode_request(session, 2, 1, [CLOSE]))
-        self.pause(30)
         with self.assertRaises(RefusedError) as refused:
-            self.queue.enqueue("b")
+            self.new_client().queue().enqueue("of a new client")
         self.assertEqual(refused.exception.code, ErrorCode.SESSION_LIMIT)
+        for _ in range(2):
+            self.pause(30)
+            queue.enqueue("c")
+            queue.enqueue_many(["d", "e"])
+        self.assertEqual(b"".join(self.cluster.messages(b"limited")), b"abcdecde")
 
     @mock.patch.object(leadersearch, "DIAL_SPAN_S", 0.0)
     def test_random_pauses_and_lost_replies_with_and_without_room_for_sessions(self):

@@ -90,15 +90,6 @@ class SingleMessagesTest(unittest.TestCase):
             (1, "KeyError", "it is waiting, and runs again within 40s"),
         )
 
-    def test_a_cluster_of_state_version_4_lists_a_waiting_job_as_retrying(self):
-        self.cluster.machine.state_version = 4
-        self.queue.enqueue("nap")
-        self.client.release(self.queue.lease(60), 40)
-        self.assertEqual([self.ids(state=state) for state in ("all", "retrying")], [[1], [1]])
-        self.assertEqual(self.queue.job(1).progress().text, "attempt 1 is due in 40s")
-        with self.assertRaisesRegex(RefusedError, "'waiting' needs state version 5"):
-            self.ids(state="waiting")
-
     def test_selections(self):
         self.fill()
         for options, ids in (
@@ -237,24 +228,6 @@ class SingleMessagesTest(unittest.TestCase):
         with self.assertRaisesRegex(MalformedError, "at least one message id"):
             self.client.execute([{"cancel": "q", "ids": []}])
         self.assertEqual(self.leader.served, 0)
-
-    def test_older_nodes_refuse_all_but_a_plain_inspect(self):
-        queue = self.queue
-        queue.enqueue("a")
-        self.cluster.machine.state_version = 3
-        for number, call in enumerate(
-            (
-                lambda: queue.inspect(state="ready"),
-                lambda: queue.inspect(after=1),
-                queue.waiters,
-                lambda: queue.cancel(1),
-                lambda: queue.promote(1),
-                lambda: self.client.execute([{"cancel": "q", "ids": [1]}]),
-            )
-        ):
-            with self.subTest(number), self.assertRaisesRegex(RefusedError, "upgrade raftnet on"):
-                call()
-        self.assertEqual(self.ids(), [1])
 
 
 class AsyncSingleMessagesTest(asyncface.OnAsyncClient, SingleMessagesTest):

@@ -1,9 +1,7 @@
 """Which attempts make a task count as failing, and the advice about it."""
 
-import json
 import unittest
 
-from raftnet.client.values.poolfigures import Figures, decode
 from raftnet.report import taskviews, why
 from tests.oncall.test_figures import FiguresCase
 from tests.report.test_why import Play
@@ -75,14 +73,6 @@ class AdviceTest(FiguresCase):
         await self.run_for(120)
         await self.fail_jobs(range(50))
         self.assertNotIn(PAUSE, self.advice())
-
-    async def test_a_pool_that_publishes_no_ids_is_judged_by_its_attempts(self):
-        await self.fail_jobs(range(10))
-        (stored,) = self.stored()
-        document = json.loads(stored.value)
-        del document["tasks"]["mail"]["failed_ids"]
-        record = decode(stored.key, json.dumps(document).encode(), 0)
-        self.assertIn(PAUSE, self.advice(Figures([record])))
 
 
 if __name__ == "__main__":

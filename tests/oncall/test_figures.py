@@ -242,20 +242,6 @@ class ManyTasksTest(FiguresCase):
                 self.assertEqual(one, other)
             self.assertLess(self.written_bytes, without_updates / 5)
 
-    async def test_a_reader_that_ignores_updates_sees_a_running_pool_and_its_last_counts(self):
-        await self.run_tasks(20)
-        self.worker.jobs.clear()
-        for _ in range(100):
-            await self.run_for(CHANGED_S)
-            update, totals = (decode(*stored) for stored in self.stored())
-            self.assertEqual((update, totals.pool.state), (None, "running"))
-        await self.run_tasks(4)
-        self.publisher.tick(second=None)
-        await asyncio.sleep(0)
-        for record in decode(*self.stored()[1]), *decode_records(self.stored()):
-            done = {figures.outcomes["done"] for figures in record.tasks.values()}
-            self.assertEqual((record.pool.state, done), ("exited", {12}))
-
     async def test_refused_totals_are_written_with_the_next_update(self):
         await self.run_tasks(figurekeys.TOTALS_S)
         self.is_full = True

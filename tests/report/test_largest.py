@@ -228,14 +228,6 @@ class LargestTest(WhyCase):
         self.more = [Table("short_disk", ("free", "needed", "nodes"), [(b"h:2", (1, 2, 1))])]
         self.assertEqual(self.names(), ["paged", "grouped", "small"])
 
-    def test_an_older_leader_has_only_the_sizes_of_messages(self) -> None:
-        self.hidden = "largest_queues"
-        for queue in (b"a", b"b", b"c"):
-            self.send(queue, 5, 1)
-        self.send(b"grouped", 4, 1_024, group=b"g")
-        (named,) = self.found("largest_queues", memory=FULL)
-        self.assertIn("the queues with the most bytes of messages: grouped (4K), ", named.text)
-
     def test_no_queue_is_named_if_none_holds_anything(self) -> None:
         self.execute(queuecommands.encode_configure(b"q", {queuecommands.Setting.TTL_MS: 1}))
         self.assertEqual(self.found("largest_queues", memory=FULL), [])

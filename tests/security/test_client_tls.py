@@ -162,12 +162,6 @@ class ClientTest(FakeNodesCase):
         self.assert_unauthenticated("revoked", client.kv_get, "key")
         self.assert_unauthenticated("revoked", client.kv_get, "key", self.leader.address)
 
-    def test_tokens_need_state_4(self):
-        self.cluster.machine.state_version = 3
-        self.assertRaisesRegex(
-            RefusedError, "state version 4.*upgrade", self.client(self.leader).revoke_token, "shop"
-        )
-
 
 class AsyncClientTest(asyncface.OnAsyncClient, ClientTest):
     module = sys.modules[__name__]

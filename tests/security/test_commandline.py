@@ -123,7 +123,7 @@ class SecretTest(Case):
             (*option, "execute", "size"),
             ("size", "--secret", secret_file("2"), *option),
         ):
-            self.assertEqual(run("--se", self.node, *words), (0, "0\n", ""), words)
+            self.assertEqual(run("-s", self.node, *words), (0, "0\n", ""), words)
         self.assertEqual(
             run("size", RAFTNET_SERVERS=self.node, RAFTNET_SECRET_FILE=self.secret), (0, "0\n", "")
         )

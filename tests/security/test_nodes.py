@@ -11,7 +11,6 @@ import unittest
 from pathlib import Path
 
 from raftnet.client import Client
-from raftnet.server import command as nodecommand
 from raftnet.wire.address import parse_address
 from raftnet.zatt.messagepack import pack
 from tests.support import forks
@@ -92,11 +91,6 @@ class OptionTest(NodesCase):
         node = self.node(address="192.0.2.1:5001")
         self.assertEqual(node.wait(LIMIT_S), 2)
         self.assertRegex(node.last_line(), "raftnet secret new.*--secret.*--insecure")
-
-    def test_the_abbreviation_s_keeps_its_meaning(self):
-        parse = nodecommand._parser().parse_args
-        self.assertEqual(parse(["a:1", "--s", "8K"]).snapshot_after, 8192)
-        self.assertEqual(parse(["a:1"]).snapshot_after, 64 << 20)
 
     def test_a_node_without_a_secret_does_not_import_ssl(self):
         code = "import sys, raftnet.server.command; sys.exit('ssl' in sys.modules)"

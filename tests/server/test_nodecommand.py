@@ -306,7 +306,7 @@ class TestPrecedence(NodeCase):
 
     def test_an_option_typed_with_its_default_value_wins(self):
         for line in ("--quorum majority --log-level info --heartbeat 100ms --snapshot-after 64M "
-                     "--keep-log 16M", "--q=majority --log-l INFO -heartbeat 0.1 --s 64M --k=16M"):
+                     "--keep-log 16M", "--q=majority --log-l INFO -heartbeat 0.1 --sn 64M --k=16M"):
             with self.subTest(line):
                 self.assertEqual(self.options(*line.split()),
                                  ("majority", "info", 100, 64, 16, True))

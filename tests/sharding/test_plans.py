@@ -7,7 +7,6 @@ import unittest
 from raftnet.client.calls import moveplans, moveroom, restoring
 from raftnet.client.calls.moveplans import Group
 from raftnet.client.calls.routing import merge
-from raftnet.wire.memory import DiskUse, MemoryUse, encode_memory_reply
 from raftnet.wire.moves import Load, Room, Totals
 from raftnet.wire.shards import Label, ShardMap, View
 from raftnet.wire.slots import SLOTS, slot_of
@@ -158,12 +157,6 @@ class MoveRoomTest(unittest.TestCase):
     def test_a_load_cannot_grow_beyond_the_room_before_it_is_packed(self):
         self.assertEqual(self.space.limit(Load(MIB)), 16 * MIB)
         self.assertEqual(self.space.limit(Load(MIB, 112 * MIB)), 2 * MIB)
-
-    def test_the_room_of_an_older_shard(self):
-        reply = encode_memory_reply(MemoryUse(500, 1_000, False), DiskUse(1_000, 200, 0))
-        self.assertEqual(moveroom.sizes_from_memory(reply, False).room, Room(100, 200, 88))
-        reply = encode_memory_reply(MemoryUse(990, 1_000, True))
-        self.assertEqual(moveroom.sizes_from_memory(reply, True).room, Room(12, 0, 0))
 
 
 if __name__ == "__main__":

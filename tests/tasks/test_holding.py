@@ -102,28 +102,24 @@ class HoldingTest(AppCase):
 
     def test_a_delayed_call_outlasts_the_ttl_of_its_queue(self):
         queue = self.client.queue("shop")
-        for state_version, message_count in (5, 2), (6, 1):
-            self.client._machine.state_version = state_version
-            queue.configure(ttl=2, paused=True)
-            self.hold(state_version, delay=1, ttl="1h").commit()
-            self.assertEqual(len(self.messages()), message_count)
-            self.cluster.run(10)
-            queue.unpause()
-            self.cluster.run()
-        self.assertEqual((self.seen, self.messages()), ([5, 6], []))
+        queue.configure(ttl=2, paused=True)
+        self.hold("held", delay=1, ttl="1h").commit()
+        self.assertEqual(len(self.messages()), 1)
+        self.cluster.run(10)
+        queue.unpause()
+        self.cluster.run()
+        self.assertEqual((self.seen, self.messages()), (["held"], []))
 
     def test_a_promoted_call_blocks_no_group_and_can_still_commit(self):
-        for state_version in 5, 6:
-            self.client._machine.state_version = state_version
-            for options in {"group": "a"}, {"ttl": 5}, {"group": "a", "delay": "90m"}:
-                self.seen.clear()
-                held = self.hold("held", **options)
-                self.client.queue("shop").promote(held.ids)
-                self.note.using(group="a").enqueue("next")
-                with self.assertLogs("raftnet"):
-                    self.cluster.run("1h")
-                self.assertEqual(self.seen, ["next"])
-                held.commit()
-                self.cluster.run("31m")
-                self.assertEqual((self.seen, self.cluster.dead()), (["next", "held"], []))
-                self.assertEqual(self.note.job(held.ids[0]).state(), "done")
+        for options in {"group": "a"}, {"ttl": 5}, {"group": "a", "delay": "90m"}:
+            self.seen.clear()
+            held = self.hold("held", **options)
+            self.client.queue("shop").promote(held.ids)
+            self.note.using(group="a").enqueue("next")
+            with self.assertLogs("raftnet"):
+                self.cluster.run("1h")
+            self.assertEqual(self.seen, ["next"])
+            held.commit()
+            self.cluster.run("31m")
+            self.assertEqual((self.seen, self.cluster.dead()), (["next", "held"], []))
+            self.assertEqual(self.note.job(held.ids[0]).state(), "done")

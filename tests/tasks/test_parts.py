@@ -56,7 +56,7 @@ class StoredFormTest(FaultCase):
         for count, size in ((100, 100), (30, 2000), (10, 10_000), (110, 5000)):
             self.assertLessEqual(written(10 * count, size), 12 * written(count, size))
 
-    def test_parts_exist_only_above_16_kib_and_only_while_the_job_runs(self):
+    def test_parts_exist_only_above_16_kib(self):
         def reject():
             raise Reject
 
@@ -70,8 +70,15 @@ class StoredFormTest(FaultCase):
                 ]
             )
             self.cluster.run()
-            self.assertEqual((self.seen[-1], len(self.leftovers())), (count == 30, 1))
-            self.assertIn(f"step page {count - 1}", self.stored(job))
+            self.assertEqual((self.seen[-1], len(self.leftovers()) > 1), (count == 30, count == 30))
+            values = b"".join(value for _, _, value in self.client.kv_list(f"shop/steps/{job.id}"))
+            self.assertIn(b'"step page %d"' % (count - 1), values)
+
+    def test_the_first_write_of_a_run_moves_the_parts_into_one_key(self):
+        job = self.start(lambda: [self.pages(30, 2000), sleep("nap", 5), sleep("night", 500)])
+        self.cluster.run(10)
+        self.assertEqual(len(self.leftovers()), 1)
+        self.assertIn("step page 29", self.stored(job))
 
     def test_large_results_of_children_survive_a_crash_before_any_request(self):
         child = self.app.task(name="child")(lambda number: str(number) * 900_000)

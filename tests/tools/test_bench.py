@@ -76,7 +76,7 @@ class ArgumentsTest(unittest.TestCase):
                 (["--local", "1", "--token"], "--token needs --local N and --secret"),
                 (["-s", "127.0.0.1:1", "--versus-plain"], "--versus-plain needs --local"),
                 (["--local", "1", "--versus-plain", "--clients", "2"], "leave out --clients"),
-                (["--local", "1", "--sec", "soon"], "argument --seconds"),
+                (["--local", "1", "--seconds", "soon"], "argument --seconds"),
                 ([], "one of the arguments -s/--servers"),
                 (["--local", "0"], "--local must be 1 or more"),
                 (["--local", "1", "--work", "cas", "--batch", "2"], "cannot be used with --work "

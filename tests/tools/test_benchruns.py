@@ -62,22 +62,6 @@ class OptionsTest(unittest.TestCase):
             found = self.parse(f"--local 3 --work {work}")
             self.assertEqual((found.payload, found.fill, found.runs, found.kinds), expected)
 
-    def test_abbreviations_keep_their_meaning(self):
-        found = self.parse("--l 3 --wo deq --c 5 --o 6 --b 7 --p 0 --f 9 --ru 10")
-        self.assertEqual(
-            (
-                found.local,
-                found.work,
-                found.clients,
-                found.outstanding,
-                found.batch,
-                found.payload,
-                found.fill,
-                found.runs,
-            ),
-            (3, "deq", 5, 6, 7, 0, 9, 10),
-        )
-
     def test_bad_options(self):
         for words, complaint in (
             ("--reference --work backlog", "--work backlog needs --local N"),

@@ -17,7 +17,7 @@ from raftnet.raft.entry import encode_entry
 from tests.support import forks
 from tests.support.secretfiles import secret_file
 from tests.thorough import only_thorough
-from tools.demo import LEADERS_MAX, NODES, Demo, _parser
+from tools.demo import LEADERS_MAX, NODES, Demo
 from tools.processes import ROOT
 
 setUpModule = forks.instead_of_starts
@@ -54,10 +54,6 @@ class Demonstration(unittest.TestCase):
         done = self.run_demo("--secret", "/no/such.secret")
         self.assertEqual((done.returncode, done.stderr), (1, ""))
         self.assertRegex(done.stdout, r"\A\nFAILED: cannot read the secret file .*\n\Z")
-
-    def test_abbreviations_of_seed(self):
-        for option in ("--s", "--se"):
-            self.assertEqual(_parser().parse_args([option, "7"]).seed, 7)
 
     def test_a_network_that_is_none(self):
         done = self.run_demo("--netem", "delay soon")

@@ -1,7 +1,7 @@
 """A newer version is put into the folder of nodes that run, and they are restarted one by one.
 
-Nodes of the last release start a process of their own folder for every snapshot, whatever lies there by
-then.
+Nodes of the last release start a process of their own folder for every snapshot, whatever lies
+there by then.
 """
 
 import json

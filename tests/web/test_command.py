@@ -111,8 +111,8 @@ class Command(unittest.TestCase):
             (["--lisen", "0"], "did you mean --listen?"),
             (["-s", "https://10.0.0.1:5001"], "would not enable encryption"),
             (["--listen", "0.0.0.0:0", "--https", "folder"], "add --insecure"),
-            (["--s", "a"], "argument -s/--servers"),
-            (["--se", "a"], "argument -s/--servers"),
+            (["--servers", "a"], "argument -s/--servers"),
+            (["--ser", "a"], "argument -s/--servers"),
             (["--sec", "/missing"], "cannot read the secret file"),
             (["-s", f"raftnet://a.{'0' * 47}@a:1/{'0' * 32}"], "48 hex digits"),
         ):
@@ -124,11 +124,6 @@ class Command(unittest.TestCase):
                 main(words)
             self.assertEqual(end.exception.code, 2)
             self.assertIn(said, "".join(call.args[0] for call in stderr.write.call_args_list))
-
-    def test_h_still_means_help(self):
-        with mock.patch("sys.stdout"), self.assertRaises(SystemExit) as end:
-            main(["--h"])
-        self.assertEqual(end.exception.code, 0)
 
 
 if __name__ == "__main__":

@@ -9,7 +9,6 @@ import unittest
 from unittest import mock
 
 from raftnet.client import Client, ErrorCode, MalformedError
-from raftnet.client.workers import channel, forwarding
 from raftnet.client.workers.core import stopping
 from raftnet.security.secret import read_secret
 from tests.client import faketls
@@ -165,14 +164,6 @@ class Tasks(AppCase):
         self.assertEqual(
             [record.traceback for record in self.records if "gone" in record.msg],
             ["LookupError: this worker has no task 'gone'"],
-        )
-
-    def test_a_pool_of_a_release_gets_no_name_because_it_cannot_read_one(self):
-        self.enterContext(mock.patch.object(forwarding, "levels", lambda: None))
-        self.enterContext(mock.patch.object(channel, "VERSION", 0))
-        self.burst(call("report"), function=APP)
-        self.assertEqual(
-            [(job["outcome"], job.get("task")) for job in self.logged()], [("done", None)]
         )
 
     def test_each_concurrent_job_has_a_thread(self):

@@ -4,10 +4,8 @@ import sys
 import unittest
 from unittest import mock
 
-from raftnet.client.workers import channel
 from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.core import stopping
-from raftnet.client.workers.pool.process import WorkerProcess
 from tests.thorough import only_thorough
 from tests.workers.pools import LIMIT_S, PoolCase
 
@@ -94,15 +92,6 @@ class TimeLimit(PoolCase):
 
     def test_the_coroutine_of_a_plain_function_is_cancelled_too(self):
         self.check_cancelled("run")
-
-    def test_a_worker_times_its_jobs_itself_for_an_older_pool(self):
-        def send_without_stops(process, value, send=WorkerProcess.send):
-            if not isinstance(value, channel.Stop):
-                send(process, value)
-
-        self.enterContext(mock.patch.object(WorkerProcess, "send", send_without_stops))
-        self.enterContext(mock.patch.object(channel, "VERSION", 0))
-        self.check_cancelled("run_async")
 
     def see_replaced(self, name):
         self.enterContext(mock.patch.object(stopping, "CANCEL_S", 600))

@@ -1,6 +1,7 @@
 """The pool reads the last reports of a dead worker process, also after writing to it has failed."""
 
 import asyncio
+import logging
 import math
 import os
 import unittest
@@ -8,7 +9,7 @@ from unittest import mock
 
 from raftnet.client import LeasedMessage
 from raftnet.client.core.endpoint import Endpoint
-from raftnet.client.workers.channel import Program, Startup
+from raftnet.client.workers.channel import VERSION, Program, Startup
 from raftnet.client.workers.core.jobs import READY, Job, Settings
 from raftnet.client.workers.pool.driver import Driver
 from raftnet.client.workers.pool.process import WorkerProcess
@@ -31,6 +32,8 @@ class LastReports(unittest.TestCase):
                 Program([], {}),
                 Endpoint(("127.0.0.1:1",)),
                 None,
+                log_levels={"": logging.WARNING},
+                version=VERSION,
             )  # not used
             driver = Driver(
                 Settings(["jobs"], 1, 3, 1, 60, None, False, 8),

@@ -285,21 +285,6 @@ class PrintedLog(PoolCase):
             "WARNING: 'mail,bills' is the name of one queue: .* repeat -q",
         )
 
-    def test_abbreviations_keep_their_meaning(self):
-        said = self.run_words(
-            "work",
-            "no function",
-            "--q",
-            "a",
-            "--l",
-            "1",
-            "--time",
-            "1",
-            "--se",
-            self.leader.address,
-        )[2]
-        self.assertIn("'no function': expected module:function", said)
-
 
 if __name__ == "__main__":
     unittest.main()

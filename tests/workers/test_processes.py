@@ -12,7 +12,7 @@ import zipapp
 from unittest import mock
 
 from raftnet.client import MalformedError, RaftnetError
-from raftnet.client.workers import functions
+from raftnet.client.workers import channel, functions
 from raftnet.client.workers.pool import supervisor
 from tests.cli.commandlines import ROOT
 from tests.thorough import only_thorough
@@ -203,6 +203,15 @@ class FailingStarts(PoolCase):
         with self.assertRaisesRegex(RaftnetError, r"not ready after 0.2 s \(the start limit\)"):
             self.start_with("hang", start_limit_s="200ms").ended.result(LIMIT_S)
         self.assertEqual(len(self.said("and was killed; retrying")), 1)
+
+    def test_the_pool_ends_at_once_if_a_worker_has_another_version(self):
+        pool = self.start_with("nothing")
+        self.until(lambda: self.said("started 1"), "it is ready")
+        self.enterContext(mock.patch.object(channel, "VERSION", channel.VERSION - 1))
+        self.queue.enqueue("die")
+        with self.assertRaisesRegex(RaftnetError, "another version of raftnet .*: restart it$"):
+            pool.ended.result(LIMIT_S)
+        self.assertEqual(self.said("cannot restart"), [])
 
     def test_the_pool_ends_only_when_no_process_can_start(self):
         self.enterContext(mock.patch.multiple(supervisor, FAILING_S=0.05, PAUSE_S_MIN=0.1))

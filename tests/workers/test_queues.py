@@ -118,20 +118,6 @@ class Surplus(PoolCase):
         self.client.kv_put("time", "passes")
         self.assertEqual(limited.size().messages, 1)
 
-    def test_a_surplus_stays_if_an_older_cluster_would_waste_its_queues_rate(self):
-        self.cluster.machine.state_version = 4
-        self.client.queue("a").configure(rate="1/h")
-        self.start_pool(queues=["jobs", "a", "b"])
-        self.until(lambda: len(self.cluster.waits()) == 3, "the pool waits")
-        self.queue.enqueue("wait")
-        self.next_seen()
-        for name in "ab":
-            self.client.queue(name).enqueue("queue")
-        self.until(lambda: self.client.queue("b").size().messages, "the other surplus goes back")
-        self.assertEqual(self.client.queue("a").describe().leased, 1)
-        self.client.queue("go").enqueue("")
-        self.assertCountEqual([self.next_seen(), self.next_seen()], "ab")
-
 
 class Burst(PoolCase):
     def test_it_runs_the_jobs_that_its_jobs_enqueue(self):

@@ -122,11 +122,11 @@ class WithoutProcesses(BrokerCase):
     def test_a_refused_lease_does_not_affect_the_acknowledgement(self):
         self.queue.enqueue_batch(list("abc"))
         self.fill(1)
-        self.cluster.machine.state_version = 2  # it does not know LEASE_WITH
-        self.assertEqual((self.finish(1), self.ready()), ([DONE], ""))
+        with mock.patch.object(self.cluster.machine.executor.config, "leases_max", 0):
+            self.assertEqual((self.finish(1), self.ready()), ([DONE], ""))
         self.refill()
         self.assertEqual((self.finish(1), self.ready()), ([DONE], "c"))
-        self.assertEqual(self.requests(), ["ACK LEASE_WITH", "LEASE_WITH", "LEASE", "ACK LEASE"])
+        self.assertEqual(self.requests(), ["ACK LEASE_WITH", "LEASE_WITH", "ACK LEASE_WITH"])
 
 
 class WithProcesses(BrokerCase):

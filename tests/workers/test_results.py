@@ -51,12 +51,6 @@ class Returned(PoolCase):
         self.check_values("return_async")
 
     @only_thorough
-    def test_a_cluster_whose_leases_do_not_name_jobs(self):
-        self.cluster.machine.state_version = 2
-        self.burst("evaluate {1}")
-        self.assertEqual([job["outcome"] for job in self.logged()], ["done"])
-
-    @only_thorough
     def test_a_burst_waits_for_a_rate_and_serves_other_queues_meanwhile(self):
         self.queue.configure(rate="1/m")
         self.queue.enqueue_batch(["queue"] * 2)

@@ -203,7 +203,7 @@ def _outcomes(payload: bytes) -> list[int]:
 def _description_with(payload: bytes) -> queueresults.Description:
     """More may follow, so that much else would fit."""
     found = queueresults.decode_describe_with_result(payload)
-    if len(found.settings) < queuecommands.Setting.EXPIRED:     # the last one of state version 3
+    if len(found.settings) < queuecommands.Setting.EXPIRED:     # every stored result has these
         raise MalformedError("settings are missing")
     return found
 

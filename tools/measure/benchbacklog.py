@@ -15,6 +15,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 
 from raftnet.client import Client, Message
 from raftnet.errors import RaftnetError
+from raftnet.wire.operations import SERVED_SINCE
 from tools.measure.benchcheckouts import Figures, alternate, checkout_of, cluster_of
 from tools.measure.benchjobs import NUMBER_BYTES
 from tools.measure.benchnodes import POLL_S, WAIT_S, Nodes
@@ -33,7 +34,6 @@ IDLE_S = 60.0
 MESSAGES_MIN = 100
 _PAGE = 100  # messages in a listing
 _SAMPLES = 5  # of each command on a single message
-_LISTING_VERSION = 4  # the first state version with listings and `cancel`
 _NOISE_STARTS = 4093
 
 
@@ -128,7 +128,7 @@ class _Run:
         with self._peaks.watching():
             self._client.snapshot(self._nodes.follower().address)
             self._nodes.wait_for_snapshots()
-            if self._client.leader_status().state_version >= _LISTING_VERSION:
+            if self._client.leader_status().state_version >= SERVED_SINCE:  # for listings
                 figures |= self._look_at(ids)
             figures |= self._drain()
             time.sleep(idle_s)

@@ -10,12 +10,11 @@ from raftnet.cli.display import expiryhint
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
-from raftnet.client.queue import Moved, Queue
+from raftnet.client.queue import Queue
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.receipts import format_receipt
 from raftnet.client.values.settings import NAMES, WORDS, setting_value
 from raftnet.client.values.units import seconds_text
-from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.input.messageuuids import id_in_uuid
 from raftnet.report.jsonforms import (default_dead_letter, description_object, lease_object,
@@ -314,19 +313,9 @@ def redrive(client: Client, arguments: argparse.Namespace, output: Output) -> in
                                                     "dead letters (use --to QUEUE to move such "
                                                     "messages)"))
     elif not ids and not arguments.to and moved.in_vain:
-        output.say(_stay_text(moved))
+        output.say(f"the remaining messages ({moved.left}) are not dead letters, so they have no "
+                   "original queue; use --to QUEUE to move them")
     return _count("moved", moved, output, {"left": moved.left})
-
-
-def _stay_text(moved: Moved) -> str:
-    """Why a redrive moved no more."""
-    if moved.in_vain == moved.left:
-        return (f"the remaining messages ({moved.left}) are not dead letters, so they have no "
-                "original queue; use --to QUEUE to move them")
-    further = "" if moved.in_vain == MachineConfig().purge_count_max else \
-        "omit or increase -n to check more, or "
-    return (f"the first {moved.in_vain} of {moved.left} messages are not dead letters, and the "
-            f"rest were not checked; {further}use --to QUEUE to move messages of any kind")
 
 
 def _count(word: str, count: int, output: Output, more: dict | None = None) -> int:

@@ -7,7 +7,6 @@ address. So the node itself must have heard from the leader, and the other runni
 connected to it.
 
 `own` is the status that the checked node reports, and `leader` the status that its leader reports.
-The command uses only requests that nodes of earlier releases answer too.
 """
 
 import argparse
@@ -163,17 +162,17 @@ def _connections_reason(node: Endpoint, leader: NodeStatus, deadline: float) -> 
     """Return why the node is not ready if a running member has not connected to it, or else "".
 
     Without a connection, that member could not send to the node. If the leader then failed, the two
-    could not elect a new one. The check is skipped if the node does not report its connections.
+    could not elect a new one. The check is skipped if the node refuses its statistics.
     """
     try:
         reply = ask_node(
             node, Kind.STATISTICS, encode_statistics(), Kind.STATISTICS_REPLY, deadline
         )
-    except RefusedError:  # the access token is restricted, or the node is busy or too old
+    except RefusedError:  # the access token is restricted, or the node is busy
         return ""
     running = [member for member in leader.members if member.reachable]
     others = len(running) - 1  # without the node itself
-    connected = decode_statistics_reply(reply).numbers.get("peer_connections")
-    if connected is None or connected >= others:
+    connected = decode_statistics_reply(reply).numbers["peer_connections"]
+    if connected >= others:
         return ""
     return f"only {connected} of the {others} other running members can reach it"

@@ -76,7 +76,7 @@ class Names:
                     queues=NAMES_MAX, order="name", prefix=os.fsencode(prefix)
                 )
                 return [queue.name for queue in statistics.queues]
-            except RefusedError:  # the node is too old, or the access token is restricted
+            except RefusedError:  # the access token is restricted
                 return [name for name, _ in self._client.queues() if name.startswith(prefix)]
 
         return self._ask(ask)

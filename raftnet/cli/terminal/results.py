@@ -1,8 +1,4 @@
-"""Formats message bodies and JSON, which must not get a terminal's usual escapes.
-
-These are functions instead of methods of Output for the sake of upgrades. An interactive session
-that began before an upgrade has the old class Output, but may load new code that needs them.
-"""
+"""Formats message bodies and JSON, which must not get a terminal's usual escapes."""
 
 import json
 from collections.abc import Iterable

@@ -160,9 +160,9 @@ def remove_leased(caller: CallerState, leased: list[LeasedMessage]) -> Steps[lis
         {"cancel": leased[0].queue, "ids": [message.id for message in leased]},
     ]
     try:
-        release_outcomes, _ = yield from execute(caller, operations, when=None)  # no conditions
+        release_outcomes, _ = yield execute(caller, operations, when=None)  # no conditions
         return release_outcomes
     except RefusedError as error:
         if error.status != Status.ABORTED:  # ABORTED means that a lease has been lost
             raise
-    return (yield leases.release_command([*leased], delay_s))
+    return (yield leases.release([*leased], delay_s))

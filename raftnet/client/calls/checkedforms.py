@@ -5,12 +5,13 @@ that key. The node does not check that the command is the same. So the client se
 in a *checked form*, whose result says enough to notice a different command:
 
     ENQUEUE         as ENQUEUE_WITH, whose result lists every id instead of only the first
+    LEASE_WITH      as LEASE, whose result has no times, so that a repeat gets the same response
     CONFIGURE       in a transaction that also describes the queue
-    a transaction   with its enqueues as ENQUEUE_WITH, and if it changes keys, with a final DESCRIBE
+    a transaction   with its commands in these forms, and if it changes keys, with a final DESCRIBE
 
 The *plain* form is the original command. `plain_reply` converts a reply back to it, so that the
 command's own reader can decode the reply. Stored replies in the plain form are accepted unchecked,
-because raftnet 0.3.0 stores those.
+because a command is sent in that form if its checked form would be too large.
 
 A change of a key returns its version, which has 8 bytes like the id that a plain ENQUEUE returns.
 In the checked form, an enqueue's result is longer, so the two cannot be confused. The final
@@ -50,8 +51,8 @@ def checked_form(command: bytes) -> bytes:
         form = _checked_transaction(piece)
     elif piece[0] == Operation.CONFIGURE:
         form = commands.encode_execute([command, _describe(piece)])
-    else:  # among the other commands, only ENQUEUE has a checked form
-        form = _as_enqueue_with(piece)
+    else:  # among the other commands, only ENQUEUE and LEASE_WITH have another form
+        form = _checked_piece(piece)
     if len(form) > _COMMAND_BYTES_MAX:
         return command
     return form
@@ -76,12 +77,14 @@ def plain_reply(command: bytes, reply: Reply) -> Reply:
     return Reply(reply.first_sequence, reply.count, results=[(Status.OK, payload)])
 
 
-def _as_enqueue_with(piece: bytes) -> bytes:
-    """Return the command for a piece. An ENQUEUE becomes an ENQUEUE_WITH; any other is
-    unchanged."""
-    if piece[0] != Operation.ENQUEUE:
-        return encode_counted(piece)  # adds the length prefix
-    return queuecommands.encode_enqueue_with(*commands.decode_enqueue(piece))
+def _checked_piece(piece: bytes) -> bytes:
+    """Return the command for a piece. An ENQUEUE becomes an ENQUEUE_WITH, and a LEASE_WITH a LEASE.
+    Any other is unchanged."""
+    if piece[0] == Operation.ENQUEUE:
+        return queuecommands.encode_enqueue_with(*commands.decode_enqueue(piece))
+    if piece[0] == Operation.LEASE_WITH:  # both have the same arguments
+        piece = bytes([Operation.LEASE]) + piece[1:]
+    return encode_counted(piece)  # adds the length prefix
 
 
 def _first_id(enqueue: bytes, payload: bytes) -> bytes:
@@ -110,7 +113,7 @@ def _checked_transaction(transaction: bytes) -> bytes:
     """Return the transaction with its enqueues as ENQUEUE_WITH. If it changes keys, add a final
     DESCRIBE, provided that there is room for it."""
     conditions, pieces = transactions.decode_list(transaction)
-    forms = [_as_enqueue_with(piece) for piece in pieces]
+    forms = [_checked_piece(piece) for piece in pieces]
     changed_keys = [take_name(piece)[0] for piece in pieces if piece[0] in _CHANGE_KEYS]
     operations = (piece[0] for piece in pieces)
     # There is no room if the transaction has the most operations allowed, or may fill its reply.
@@ -164,14 +167,9 @@ def _is_old_describe_result(result: bytes) -> bool:
 
 
 def _describe(configure: bytes) -> bytes:
-    """Return the command that shows all settings that this CONFIGURE changes. That is DESCRIBE if
-    possible, because older nodes know it, and otherwise DESCRIBE_WITH."""
-    queue, settings = queuecommands.decode_configure(configure)
-    command = queuecommands.encode_describe(queue)
-    later_settings = queuecommands.SETTING_SINCE  # those that DESCRIBE does not show
-    if any(setting in later_settings for setting in settings):
-        return queuecommands.newest_form(command)  # DESCRIBE_WITH
-    return command
+    """Return the command that shows all settings of this CONFIGURE's queue."""
+    queue, _ = queuecommands.decode_configure(configure)
+    return queuecommands.newest_form(queuecommands.encode_describe(queue))
 
 
 def _check_settings(configure: bytes, payload: bytes) -> None:
@@ -179,7 +177,7 @@ def _check_settings(configure: bytes, payload: bytes) -> None:
     CONFIGURE."""
     _, settings = queuecommands.decode_configure(configure)
     _, result = commands.decode_execute_result(payload)[-1]  # that of the final DESCRIBE
-    if _is_old_describe_result(result):
+    if _is_old_describe_result(result):  # as 0.4.0 stores it
         description = queueresults.decode_describe_result(result)
     else:  # the result of DESCRIBE_WITH
         description = queueresults.decode_describe_with_result(result)

@@ -128,7 +128,7 @@ def _append_after(
         conditions.append({"kv": key, "absent": True})
         puts.append({"put": key, "value": value, "ttl": ttl_ms / 1000})
         offset += size_of(value)
-    yield from execute(caller, puts, conditions)
+    yield execute(caller, puts, conditions)
 
 
 def _merged(newest: Batch, new_batches: list[bytes], ttl_ms: int) -> bytes | None:
@@ -164,5 +164,5 @@ def trim(caller: CallerState, queue: str, bytes_max: int) -> Steps[None]:
         page = yield from read_page(queue, after, _TRIM_COUNT)
         deletes = [{"delete": key_of(queue, batch.offset)} for batch in page.batches]
         if deletes:
-            yield from execute(caller, deletes, when=None)
+            yield execute(caller, deletes, when=None)
         after = page.after

@@ -149,7 +149,7 @@ class JobBase:
         query = listings.Query(self._queue_bytes, messages.STATES["all"], self.id, body_bytes_max=0)
         try:
             # The time limit is `timeout_s + wait_s`, so a negative `wait_s` cuts it to _PROGRESS_S.
-            page = yield from messages.read_page(
+            page = yield messages.read_page(
                 query, wait_s=min(_PROGRESS_S - self._client.timeout_s, 0.0)
             )
         except NoAnswerError, RefusedError:

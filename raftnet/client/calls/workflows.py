@@ -49,7 +49,7 @@ def send_event(
     query = Query(queue_name(job.queue), messages.STATES["all"], job.id, body_bytes_max=0)
     while True:
         inbox = yield keys.get(job.inbox, local=None)
-        page = yield from messages.read_page(query)
+        page = yield messages.read_page(query)
         if not page.messages or page.messages[0].origin:
             return False
         message = page.messages[0]
@@ -82,7 +82,7 @@ def send_event(
                 operations.append({"promote": job.queue, "ids": [job.id]})
 
         try:
-            yield from execute(caller, operations, when)
+            yield execute(caller, operations, when)
             if inbox is not None:
                 return True
         except RefusedError as error:
@@ -107,7 +107,7 @@ def wake_parents(caller: CallerState, requests: list[bytes]) -> Steps[None]:
         operations = []
         for key in requests[start : start + batch_size]:
             operations += [{"get": key}, {"delete": key}]
-        results = yield from execute(caller, operations, when=None)  # no conditions
+        results = yield execute(caller, operations, when=None)  # no conditions
         for item in results[::2]:  # the results of the gets
             if not item:
                 continue
@@ -131,7 +131,7 @@ def remove_leftovers(caller: CallerState, queue: str, ids: Sequence[int]) -> Ste
         if job.steps not in present and job.inbox not in present:
             continue
         # Delete the inbox first. No new event can be stored without it, so none is left behind.
-        yield from execute(caller, [{"delete": job.inbox}], when=None)  # no conditions
+        yield execute(caller, [{"delete": job.inbox}], when=None)  # no conditions
         steps_item = yield keys.get(job.steps, local=None)
         children = yield from stepreader.read_unread_children(job, steps_item)
         parts = yield from list_keys(job.parts_prefix)  # the further keys of large steps
@@ -145,7 +145,7 @@ def remove_leftovers(caller: CallerState, queue: str, ids: Sequence[int]) -> Ste
 def execute_all(caller: CallerState, operations: list[Any]) -> Steps[None]:
     """Run any number of small operations, in several transactions if necessary."""
     for start in range(0, len(operations), _OPERATIONS_MAX):
-        yield from execute(caller, operations[start : start + _OPERATIONS_MAX], when=None)
+        yield execute(caller, operations[start : start + _OPERATIONS_MAX], when=None)
 
 
 def redrive(
@@ -181,10 +181,10 @@ def _may_lose_steps(queue: bytes, to: bytes) -> Steps[bool]:
     of these queues has stored steps or events.
     """
     try:
-        page = yield from messages.read_page(
+        page = yield messages.read_page(
             Query(queue, messages.STATES["ready"], limit=_SAMPLE, body_bytes_max=0)
         )
-    except RefusedError:  # an older cluster, or the move will be refused too
+    except RefusedError:  # the move will be refused too
         return False
     except NoAnswerError as error:  # this ends the caller's redrive before it is sent
         raise NoAnswerError(
@@ -237,7 +237,7 @@ def _read_each(caller: CallerState, names: list[str]) -> Steps[set[str]]:
     """Return those of the keys that exist, by reading them in a transaction. If the transaction or
     its reply is too large, read each half separately."""
     try:
-        items = yield from execute(caller, [{"get": name} for name in names], when=None)
+        items = yield execute(caller, [{"get": name} for name in names], when=None)
         return {name for name, item in zip(names, items, strict=True) if item}
     except RefusedError as error:
         if len(names) == 1 or error.status not in (Status.REPLY_FULL, Status.LIMIT):

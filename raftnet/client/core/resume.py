@@ -2,7 +2,7 @@
 
 A *token* names that request, as `session:sequence:number`. The number's last eight hexadecimal
 digits are a checksum of the request, so that no other request is mistaken for it. The digits before
-them are the send time in wall-clock minutes; tokens of earlier versions have none. The checksum
+them are the send time in wall-clock minutes, if it is known. The checksum
 covers the *marked* bytes: the command without anything that changes when the call is repeated.
 
 To resume, the client sends the request again in the same session. The cluster returns the stored

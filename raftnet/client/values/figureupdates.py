@@ -2,8 +2,7 @@
 
 *Figures* are the statistics that a worker pool publishes in a key for each of its queues. Large
 figures have two keys. The *totals* are a value as in poolfigures.py, and are written seldom. The
-*update* has the running jobs, and the attempts that have ended since those totals. Readers of
-version 0.2.0 ignore an update, because it is not JSON.
+*update* has the running jobs, and the attempts that have ended since those totals.
 """
 
 import struct

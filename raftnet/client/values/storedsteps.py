@@ -39,11 +39,7 @@ class Head(NamedTuple):
         return cls(tail, int(parts), int(written))
 
     def encode(self) -> bytes:
-        """Return the key's value.
-
-        If there are parts, it begins with a line that is not JSON. That is deliberate: a worker of
-        version 0.1.0 knows no parts, and must fail instead of repeating the steps that they hold.
-        """
+        """Return the key's value. If there are parts, it begins with a line that counts them."""
         if not self.parts:
             return self.tail
         return b"parts %d %d\n" % (self.parts, self.written) + self.tail

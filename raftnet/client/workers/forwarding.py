@@ -12,7 +12,7 @@ import logging
 import sys
 import threading
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextvars import ContextVar
 from typing import Any
 
@@ -55,7 +55,7 @@ def chain(name: str) -> Iterator[logging.Logger]:
         logger = logger.parent
 
 
-def adopt_levels(pool_levels: dict[str, int]) -> None:
+def adopt_levels(pool_levels: Mapping[str, int]) -> None:
     """Give the pool's level to each named logger whose level this process has not set itself.
 
     Call this after the user's imports, which may choose the class of new loggers, or disable the

@@ -1,8 +1,9 @@
 """The runs of tasks that an app does not declare.
 
 Every app has two built-in tasks. The *notice* calls the `on_failure` function of a job that has
-become a dead letter (client/workers/failures.py). The *timer* promotes held calls on an older
-cluster (delivery/oncommit.py). Any other undeclared task is left to a worker with other code.
+become a dead letter (client/workers/failures.py). The *timer* promotes held calls. No producer
+enqueues it any more, but a queue may still hold one. Any other undeclared task is left to a worker
+with other code.
 """
 
 import contextlib
@@ -15,12 +16,13 @@ from raftnet.client.workers.attempts import CRASH, Cause, ending_of
 from raftnet.client.workers.failures import NOTICE
 from raftnet.client.workers.interrupting import interruptibly
 from raftnet.tasks.calls import checked_fields
-from raftnet.tasks.delivery.oncommit import TIMER, promote_committed
+from raftnet.tasks.delivery.oncommit import promote_committed
 from raftnet.tasks.running.definition import Definition, Owner, is_async
 from raftnet.tasks.running.retrying import unknown_task_error
 from raftnet.tasks.running.run import Run
 from raftnet.tasks.serialization.signatures import UNTYPED
 
+TIMER = "raftnet.promote"
 NAMES = (NOTICE, TIMER)
 _NEVER_CALLED = Definition(lambda: None, UNTYPED, is_async=False)
 _ABORTS_MAX = 2  # crashes or time limits of an on_failure function, before it is given up

@@ -49,7 +49,7 @@ def settle_in_worker_if_needed(
     """Nack or reject the message here in the worker, in the two cases that need it.
 
     The child of a gather must wake its parent if it becomes a dead letter. A task with `on_failure`
-    cannot rely on the pool, because an older pool would not call that function. If a request fails
+    must then enqueue its notice, also in `app.testing()`, which has no pool. If a request fails
     here, the pool settles the message after all, and a parent wakes up after its own delay."""
     if store.control.forced_cause:
         # After a cancel or a time limit, the pool settles the message, once the job's threads and

@@ -32,8 +32,7 @@ from raftnet.tasks.serialization.scalars import in_zone
 
 Note = dict[str, Any]
 FIELD = "raftnet_notes"  # the field of a message or an event that has the notes
-# The whole note of a call or event whose JSON has tags (`tagged.py`). It is sent as a bare word,
-# which release 0.2.0 refuses. It would ignore an unknown key, and take the tags for dicts.
+# The whole note of a call or event whose JSON has tags (`tagged.py`). It is sent as a bare word.
 TAGGED: Note = {"tagged": True}
 _PACKED_TAGGED = "tagged"
 # A note is compressed if the length of its JSON is between these limits.

@@ -220,27 +220,22 @@ class Checkpoints:
         changes: Entries,
         *operations: Operation,
         when: Operation | None = None,
-        folds: bool = False,
     ) -> list[Any]:
         """Store the changes in one transaction with these operations, and return their results.
 
-        Raises Conflict unless the condition `when` holds. With `folds`, entries that are stored in
-        parts move back into one key if they fit."""
+        Raises Conflict unless the condition `when` holds."""
         with self.lock, self.guarded():
-            return self._write(changes, list(operations), when, folds)
+            return self._write(changes, list(operations), when)
 
-    def flush(self, *operations: Operation, folds: bool = False) -> None:
+    def flush(self, *operations: Operation) -> None:
         """Try to store the notes together with these operations. Does nothing if this run has no
         entries. A refusal that has changed nothing is ignored. Any other error becomes the run's
         `failure`, but is not raised."""
         with self.lock, contextlib.suppress(Leaving), self.guarded():
-            if not self.is_used:
-                return
-            would_fold = folds and self._writer.can_fold
-            if not (operations or self._notes or would_fold):
+            if not self.is_used or not (operations or self._notes):
                 return
             try:
-                self._write({}, list(operations), folds=folds)
+                self._write({}, list(operations))
             except RefusedError as error:
                 if not _is_without_effect(error):
                     raise
@@ -250,7 +245,6 @@ class Checkpoints:
         changes: Entries,
         operations: list[Operation],
         when: Operation | None = None,
-        folds: bool = False,
     ) -> list[Any]:
         """Store the notes and the changes together with the operations, and return the results of
         the operations. The parameters are those of `save`. Call it with the lock, inside `guarded`.
@@ -265,7 +259,7 @@ class Checkpoints:
         if all_changes.get(WAITS) == entries.get(WAITS):
             all_changes.pop(WAITS, None)
 
-        plan = self._writer.plan(all_changes, operations, self.now(), folds)
+        plan = self._writer.plan(all_changes, operations, self.now())
         for operation in plan.early_puts:  # data that is too large for the transaction
             self.request([operation])
         results = self.request([*operations, *plan.operations], when)

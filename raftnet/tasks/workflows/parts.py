@@ -3,8 +3,7 @@
 While the entries are small in total, they are one JSON object in the key `steps`, the *head*, which
 each change rewrites. That would be slow for large entries, so they become a text to which each
 write appends one line of JSON with its changes. The end of that text, the *tail*, stays in the
-head. The rest moves to *parts*, keys that are written once. To *fold* is to go back from parts to
-one key.
+head. The rest moves to *parts*, keys that are written once.
 """
 
 from typing import NamedTuple
@@ -55,16 +54,11 @@ class Writer:
         self._size = sum(map(len, self._members.values()))
         self._has_written = False
 
-    @property
-    def can_fold(self) -> bool:
-        """Whether there are parts, although the entries would fit into one key."""
-        return 0 < self.head.parts <= OPERATIONS_MAX and self._size <= VALUE_BYTES_MAX
-
-    def plan(self, changes: Entries, others: list[Operation], now: float, folds: bool) -> Plan:
+    def plan(self, changes: Entries, others: list[Operation], now: float) -> Plan:
         """Plan a write that shares its transaction with the operations `others`.
 
-        Up to WHOLE_BYTES, the entries use one key. So do larger ones that fit, if `folds` is true
-        or this is the run's first write. Raises RefusedError if the entries are too large."""
+        Up to WHOLE_BYTES, the entries use one key. So do larger ones that fit, if this is the
+        run's first write. Raises RefusedError if the entries are too large."""
         changed: _Members = {}
         size = self._size
         for name, entry in changes.items():
@@ -78,7 +72,7 @@ class Writer:
         check_size(size, TOTAL_BYTES_MAX, "the stored results of this job are")
 
         room = _REQUEST_BYTES - _message_bytes(others)
-        prefers_one_key = folds or not self._has_written or size <= WHOLE_BYTES
+        prefers_one_key = not self._has_written or size <= WHOLE_BYTES
         fits_one_key = size <= max(min(VALUE_BYTES_MAX, room), WHOLE_BYTES)
         can_delete_parts = not self.head.parts or self.head.parts + len(others) <= OPERATIONS_MAX
         if prefers_one_key and fits_one_key and can_delete_parts:

@@ -38,12 +38,12 @@ def suspend(store: Checkpoints, inbox: Inbox, waits: dict[str, Pending]) -> None
         if event_names:
             condition = inbox.unchanged
         with contextlib.suppress(Conflict):  # an event has arrived since they were read
-            store.save({WAITS: list(waits)}, *operations, when=condition, folds=True)
+            store.save({WAITS: list(waits)}, *operations, when=condition)
             children.wake_if_ended(store.message, awaited_children)
             return
 
     # An event has just arrived, so the job runs again without a delay.
-    store.save({}, {"release": store.message}, folds=True)
+    store.save({}, {"release": store.message})
 
 
 def succeed(store: Checkpoints, inbox: Inbox, operations: list[Operation]) -> list[Any]:
@@ -72,8 +72,7 @@ def succeed(store: Checkpoints, inbox: Inbox, operations: list[Operation]) -> li
 def prepare_retry(store: Checkpoints, inbox: Inbox) -> None:
     """Try to leave the keys of a failed job ready for its retry.
 
-    Storing the notes keeps the deadlines, so that no wait starts again. Folding the parts lets a
-    worker of 0.1.0, which cannot read parts, take the job. Announcing that the job waits for no
-    event keeps senders from waking it during its backoff."""
+    Storing the notes keeps the deadlines, so that no wait starts again. Announcing that the job
+    waits for no event keeps senders from waking it during its backoff."""
     if not store.message.settled:
-        store.flush(*inbox.announce([]), folds=True)
+        store.flush(*inbox.announce([]))

@@ -71,7 +71,6 @@ async def _read(stream: Stream, client: AsyncClient) -> _Listing:
         return _Listing(await client.schedules(None, leader_address))
     # How late the most overdue schedule is, as the leader measures it.
     late_max_s = leader_statistics.numbers.get("schedule_late_ms", 0) / 1000
-    # Nodes that are too old for schedules count none.
     if not leader_statistics.numbers.get("schedules"):
         return _Listing([], late_max_s)
     return _Listing(await client.schedules(None, leader_address), late_max_s)

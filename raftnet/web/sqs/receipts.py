@@ -150,8 +150,8 @@ async def _change_visibility(call: Call, entries: dict[str, Fields]) -> _Outcome
             stale = await _send_and_find_stale(send_settle, stale)
         else:
             # A timeout of 0 returns the messages. SETTLE comes first here, because it keeps the
-            # receipt valid, and a NACK does not. The NACK is for the cases in which SETTLE fails:
-            # the cluster is too old for it, or the URL names another queue than the message's.
+            # receipt valid, and a NACK does not. The NACK is for the case in which SETTLE fails
+            # because the URL names another queue than the message's.
             send_nack = partial(call.client.nack, delay_s=0.0, reason=_REASON)
             stale = await _send_and_find_stale(send_settle, receipts)
             stale = await _send_and_find_stale(send_nack, stale)

@@ -419,7 +419,6 @@ class OldCluster(ApiCase):
             ("POST", "/queues/q?group=g", "x"),
             ("POST", "/queues/q?keep=1&lines", "x\n"),
             ("POST", f"/ack/{receipt}", "result"),
-            ("PUT", "/queues/q", '{"rate": 1}'),
             ("PUT", "/queues/q/topics/t", None),
             ("GET", "/subscriptions", None),
             ("POST", "/queues/q/schedules/s/run", None),

@@ -332,16 +332,3 @@ class ListingTest(MessagesCase):
             ):
                 found = (await self.get(path)).json
             self.assertEqual((found["text"], "traceback" in found), ("m", False))
-
-    async def test_peek_still_works_with_older_nodes(self):
-        dead = await self.dead_letter("m", "KeyError")
-        self.cluster.machine.state_version = 3
-        self.assertEqual(
-            (await self.get("/queues/jobs.dead?peek")).json, [{"id": dead, "text": "m"}]
-        )
-        for found in (
-            await self.get(f"{self.path}/messages"),
-            await self.post(f"{self.path}/cancel?ids=1"),
-        ):
-            self.assertEqual(found.status, 501)
-            self.assertIn("upgrade raftnet", found.detail)

@@ -4,7 +4,6 @@ import json
 from typing import Any
 
 from raftnet.client.values.settings import NAMES
-from raftnet.client.values.statuses import TOO_OLD_MEANING
 from raftnet.errors import RefusedError
 from raftnet.web.api.schemas import COMPONENTS
 from tests.web.api.asking import Answered, ApiCase
@@ -151,15 +150,3 @@ class TransactionTest(ApiCase):
             await self.client.execute([first, {"configure": "q", "settings": {"dead_letter": "q"}}])
         self.assertIsNone(await self.client.kv_get("k"))
         self.assertFalse((await self.describe("q"))["configured"])
-
-    async def test_the_settings_that_an_older_node_lacks_are_named(self) -> None:
-        self.cluster.machine.state_version = 3
-        old = {"configure": "q", "settings": {"ttl": 60}}
-        new = {"configure": "r", "settings": {"group-limit": 1, "ttl": 1, "rate_per_day": 5}}
-        for more in ((), ({"lease": "q", "seconds": 1},)):
-            found = await self.execute(old, new, *more)
-            self.assertEqual(
-                (found.status, found.detail), (501, f"group_limit, rate: {TOO_OLD_MEANING}")
-            )
-        self.assertFalse((await self.describe("q"))["configured"])
-        self.assertEqual((await self.execute(old)).json, [{"configured": True}])

@@ -9,11 +9,8 @@ from unittest import mock
 from urllib.parse import urlencode
 
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.calls import messages
-from raftnet.errors import ErrorCode, RefusedError
 from raftnet.localcluster.processes import wait_until
-from raftnet.web.api.call import Call
-from raftnet.web.page import deadletters, queueview, reasons, workers
+from raftnet.web.page import deadletters, reasons, workers
 from tests.report.celerymessages import CALL, TASK_ID, celery_message
 from tests.support import forks
 from tests.web.page.failures import bury
@@ -254,36 +251,6 @@ class RoutesTest(unittest.TestCase):
             30,
             "the new reason is counted",
         )
-
-    def test_older_nodes_give_the_first_messages(self):
-        (dead,) = bury(self.client, "old", ["no"])
-        running, ready = self.client.queue("old").enqueue_many(["a", "b"])
-        self.client.queue("old").lease(600)
-
-        async def work(stream, client):
-            async def ask(route, **given):
-                names = {"queue": b"old", "id": b"%d" % ready}
-                call = Call(mock.Mock(page=stream), mock.Mock(), names, given, client)
-                return json.loads((await route(call)).body)
-
-            found = await ask(queueview.get_queue)
-            self.assertEqual((found["limited"], found["tabs"]["scheduled"]), (True, None))
-            for tab, ids in (
-                ("ready", [ready]),
-                ("running", [running]),
-                ("dead", [dead]),
-                ("retrying", []),
-            ):
-                found = await ask(queueview.list_messages, tab=tab)
-                self.assertEqual([each["id"] for each in found["messages"]], ids)
-            self.assertEqual((await ask(queueview.get_message))["text"], "b")
-
-        refusal = RefusedError(ErrorCode.UNKNOWN_KIND, "too old")
-        with (
-            mock.patch.object(messages, "_page", side_effect=refusal),
-            mock.patch.object(queueview, "figures", return_value={}),
-        ):
-            self.in_process(work)
 
     def test_bad_input(self):
         for path, status in (

@@ -235,15 +235,6 @@ class EventsTest(MomentCase):
         self.play = Play()
         self.look()
         self.assertEqual(self.texts(), ["h:3 became unreachable", "h:3 is back after 2 s"])
-        self.assertEqual(
-            self.rings.read_events()[1]["text"],
-            "h:3 fell silent",
-            "other releases look for this text in the file",
-        )
-
-
-class LogsTest(unittest.TestCase):
-    """Side by side."""
 
     def test_differing_entries_are_marked(self):
         same = {n: encode_entry(n, 1, EntryKind.EMPTY, b"") for n in (1, 2, 3)}

@@ -8,8 +8,6 @@ from unittest import mock
 from urllib.parse import quote, unquote_to_bytes
 
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.aio.queue import AsyncQueue
-from raftnet.errors import ErrorCode, RefusedError
 from raftnet.localcluster.processes import LocalCluster
 from raftnet.web.observer.observer import Observer
 from raftnet.web.page import keys, workers
@@ -170,19 +168,6 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
             {each["name"]: each["paused"] for each in row["queues"]},
             {"p/running": False, "p/stopped": True},
         )
-
-    async def test_older_nodes_report_leases_and_the_number_of_waits(self):
-        queue = self.client.queue("old")
-        number = await queue.enqueue("x")
-        await queue.lease(600, consumer="me")
-        await self.wait_at("old", queue.lease(600, wait_s=60, consumer="you"))
-        refusal = mock.AsyncMock(side_effect=RefusedError(ErrorCode.UNKNOWN_KIND, "too old"))
-        with mock.patch.multiple(AsyncQueue, waiters=refusal, inspect=refusal):
-            found = await self.workers("old")
-        me, unknown = found["consumers"]
-        self.assertEqual((found["old"], found["busy"], found["idle"]), (True, 1, 1))
-        self.assertEqual([(each["id"], each["text"]) for each in me["messages"]], [(number, None)])
-        self.assertEqual((unknown["kind"], unknown["waits"]), ("unknown", 1))
 
     async def test_dashboards_share_a_survey(self):
         with (

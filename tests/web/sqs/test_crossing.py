@@ -234,15 +234,6 @@ class DashboardTest(CrossingCase):
         self.watch_reads(self.queue.purge)
         self.assertEqual([(text, cut) for text, _, cut in await self.rows()], [("", True)] * 5)
 
-    async def test_an_older_cluster_shows_the_body(self):
-        number = await self.send(MessageAttributes=SENT)
-        for version in (3, 2):
-            self.cluster.machine.state_version = version
-            self.assertEqual(await self.rows(), [(BODY, 6, False)])
-            self.assertEqual(
-                (await self.get(f"/page/queues/q/messages/{number}")).json["text"], BODY
-            )
-
     async def test_the_workers_view_reads_only_the_bodies_that_it_shows(self):
         await self.send_padded("z" * 500, 300)
         for _ in range(workers.MESSAGES_SHOWN + 1):

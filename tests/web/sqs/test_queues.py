@@ -211,26 +211,6 @@ class CreateQueueTest(QueuesCase):
             "InvalidAttributeName", "CreateQueue", QueueName="q", Attributes={"FifoQueue": "false"}
         )
 
-    async def test_state_version_3_has_only_standard_queues(self):
-        self.cluster.machine.state_version = 3
-        self.assertIn(
-            "upgrade",
-            await self.refused(
-                "UnsupportedOperation", "CreateQueue", QueueName="q.fifo", Attributes=FIFO
-            ),
-        )
-        await self.waiting(self.client.queue("q").lease(30, 1, LIMIT_S))
-        await self.create("q")
-        self.assertEqual(await self.listed(), ["q"])
-        await self.sqs("DeleteQueue", "q")
-        self.assertEqual(await self.listed(), [])
-
-    async def test_state_version_2_asks_for_an_upgrade(self):
-        self.cluster.machine.state_version = 2
-        self.assertIn(
-            "upgrade", await self.refused("UnsupportedOperation", "CreateQueue", QueueName="q")
-        )
-
     async def test_a_queue_with_messages_keeps_them_and_its_settings(self):
         await self.client.queue("q").enqueue("native")
         await self.create("q", VisibilityTimeout="5")

@@ -3,11 +3,13 @@
 The digests were computed with md5sum, and those of attributes with moto 5.2.7.
 """
 
+import json
 import uuid
 
 from raftnet.cli import arguments
 from raftnet.input.messageuuids import id_in_uuid
 from raftnet.web.http.limits import KIB, MIB
+from raftnet.wire.reservedkeys import SQS_QUEUE
 from tests.client import fakenode
 from tests.web.sqs.messaging import FIFO, MessageCase, binary, summary, text
 
@@ -355,23 +357,16 @@ class StandardTest(MessageCase):
         self.assertNotIn("SequenceNumber", await self.send("quiet", MessageGroupId="quiet"))
         self.assertEqual(await self.bodies(), ["a", "b", "quiet"])
 
-    async def test_a_cluster_without_groups_ignores_them_except_for_fifo_queues(self):
-        await self.create(FIFO)
-        self.cluster.machine.state_version = 3
-        await self.send("a", MessageGroupId="g")
-        await self.batch(
-            "SendMessageBatch",
-            [*entries("b", MessageGroupId="g"), *entries("c"), *entries("d", DelaySeconds=1)],
-        )
-        self.assertEqual(await self.bodies(), ["a", "b", "c"])
-        await self.refused(
-            "UnsupportedOperation",
-            "SendMessage",
-            FIFO,
-            MessageBody="x",
-            MessageGroupId="g",
-            MessageDeduplicationId="d",
-        )
+    async def test_a_stored_record_may_still_need_its_group_limit(self):
+        queue = self.client.queue("q")
+        fair_limit = (await queue.describe()).settings["group_limit"]
+        await queue.configure(group_limit=1)
+        key = SQS_QUEUE.key("q")
+        record = (await self.client.kv_get(key)).json() | {"needs_group_limit": True}
+        await self.client.kv_put(key, json.dumps(record))
+        await self.send("a", MessageGroupId="g", dispatcher=self.new_dispatcher())
+        self.assertEqual((await queue.describe()).settings["group_limit"], fair_limit)
+        self.assertNotEqual(fair_limit, 1)
 
     async def test_a_retry_adds_nothing_even_through_another_web_process(self):
         sent = await self.send("a", invocation="i")

@@ -106,7 +106,7 @@ class Job:
     duration_s: float = 0.0
     ending: Ending | None = None  # how the message is settled
     # Why the job has this ending, if the pool knows. The cause is no field of Ending, because
-    # batches are grouped by their endings, and pools of earlier releases unpickle that class.
+    # batches are grouped by their endings.
     cause: Cause | None = None
     chose_ending: bool = False  # the function chose the ending, for example with Retry
     result: JobResult | None = None

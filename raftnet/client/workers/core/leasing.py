@@ -391,7 +391,7 @@ class Leasing:
             self._outbox.append(Requeue(jobs_of_route))
 
     def requeued(self, requeue: Requeue) -> None:
-        """Answer a Requeue. A message that an older cluster could not take back is READY again."""
+        """Answer a Requeue. A message that the cluster has not taken back is READY again."""
         for job in reversed(requeue.jobs):  # the oldest job first
             job.is_pinned = True  # if it stays, do not try to requeue it again
             if job.message.settled:

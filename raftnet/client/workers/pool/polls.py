@@ -51,7 +51,7 @@ def _removed_jobs(caller: CallerState, poll: Poll) -> Steps[list[Job]]:
             continue
         # If the message is leased, it has been redriven since the cancel, and its job may continue.
         query = Query(queue_name(poll.queue), State.LEASED, job.message.id, body_bytes_max=0)
-        leased = yield from messages.read_page(query)
+        leased = yield messages.read_page(query)
         if not leased.messages:
             removed.append(job)
     return removed

@@ -102,11 +102,8 @@ def _renew_sentry_transport() -> None:
     sentry = sys.modules.get("sentry_sdk")
     if sentry is None:
         return
-    if hasattr(sentry, "get_client"):
-        client = sentry.get_client()
-    else:  # sentry-sdk 1
-        client = sentry.Hub.current.client
-    if client is not None and client.transport is not None:
+    client = sentry.get_client()
+    if client.transport is not None:
         client.flush()
         _close_sentry_connections(client.transport)
         client.transport = sentry.transport.make_transport(client.options)

@@ -107,14 +107,13 @@ export class MessageFilter {
     return `Selected: ${this.isOwnOnly ? "all from this queue" : "the whole tab"}.`;
   }
 
-  drawSearchField(isDisabled) {
+  drawSearchField() {
     return h("input", {
       id: "search",
       type: "search",
       placeholder: "Search by body, reason or id",
       "aria-label": "Search by body, reason or id",
       autocomplete: "off",
-      disabled: isDisabled,
       value: this.#typed,
       oninput: event => this.#type(event.target.value),
     });

@@ -1,0 +1,119 @@
+"""The changelog's steps from version 0.1.0 keep all data, and a node or pool that is too old is
+named in one line.
+
+    python3 -m unittest tests.upgrade.long_older_releases
+"""
+
+import os
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+from raftnet.client import Client
+from raftnet.client.workers.channel import OTHER_VERSION
+from raftnet.wire.operations import STATE_VERSION
+from tests.support import forks, launch
+from tests.upgrade import programs
+from tools.processes import LocalCluster, wait_until
+
+WAIT_S = 120.0
+ADVICE = "upgrade raftnet on that node"
+JOBS = [f"job {number}" for number in range(50)]
+
+
+class OlderCase(unittest.TestCase):
+    def setUp(self):
+        self.old = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
+        programs.unpack(self.release, self.old)
+        self.enterContext(forks.none())
+
+
+@programs.for_each([programs.RELEASES[0], programs.VERSION_5])  # the first and last 0.1.0
+class ChangelogTest(OlderCase):
+    def type_old(self, *words):
+        done = launch.mqclient(self.cluster.addresses, *words, root=self.old)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return done.stdout
+
+    def test_all_data_is_kept_although_one_node_stays_old(self):
+        self.cluster = cluster = self.enterContext(LocalCluster(3, status_s=WAIT_S))
+        with programs.nodes_of(self.old):
+            cluster.start(WAIT_S)
+        ids = self.type_old("enqueue", "-q", "jobs", *JOBS).split()
+        receipt = self.type_old("dequeue", "-q", "jobs", "--lease", "3600").split()[0]
+        self.type_old("kv", "put", "colour", "blue")
+        self.type_old("backup", os.path.join(cluster.directory, "backup"))
+        cluster.stop()
+
+        *upgraded, forgotten = cluster.nodes
+        with programs.nodes_of(self.old):
+            forgotten.start()
+        for node in upgraded:
+            node.start()
+        client = self.enterContext(Client([node.address for node in upgraded], WAIT_S))
+        queue = client.queue("jobs")
+        self.assertEqual(queue.describe().leased, 1)
+        self.assertEqual(client.leader_status().state_version, STATE_VERSION)
+        self.assertEqual(client.kv["colour"], "blue")
+        client.release(receipt)
+
+        wait_until(
+            lambda: (
+                forgotten.log_text().count(ADVICE) >= 6
+                and all(ADVICE in node.log_text() for node in upgraded)
+            ),
+            WAIT_S,
+            "the old node was refused several times",
+        )
+        for node in upgraded:
+            lines = [line for line in node.log_text().splitlines() if ADVICE in line]
+            self.assertEqual(len(lines), 1, lines)
+            self.assertIn(forgotten.address, lines[0])
+
+        forgotten.kill()
+        forgotten.start()
+        cluster.wait_settled(WAIT_S)
+        self.assertCountEqual(
+            [(str(each.id), each.text) for each in queue.peek(100, local=forgotten.address)],
+            zip(ids, JOBS, strict=True),
+        )
+
+
+class OldNodesTest(OlderCase):
+    release = programs.VERSION_3
+
+    def test_todays_client_says_to_upgrade_them(self):
+        with programs.nodes_of(self.old), LocalCluster(1, status_s=WAIT_S) as cluster:
+            done = launch.mqclient(cluster.start(WAIT_S).addresses, "inspect", "--state", "all")
+        self.assertEqual(done.returncode, 1)
+        self.assertRegex(done.stderr, r"\A.*upgrade raftnet on all nodes.*\n\Z")
+
+
+@programs.for_each([programs.VERSION_5, programs.VERSION_0_2_0])
+class OldPoolTest(OlderCase):
+    def test_todays_worker_says_to_restart_it(self):
+        cluster = self.enterContext(LocalCluster(1, status_s=WAIT_S)).start(WAIT_S)
+        queue = self.enterContext(Client(cluster.addresses, WAIT_S)).queue("jobs")
+        Path(self.old, "jobs.py").write_text("def handle(message): pass\n")
+        log = Path(self.old, "pool.log")
+        words = ("work", "jobs:handle", "-q", "jobs", "--processes", "1", "--max-jobs", "1")
+        with log.open("w") as output:
+            pool = subprocess.Popen(
+                launch.command(cluster.addresses, *words, root=self.old),
+                cwd=self.old,
+                stdout=output,
+                stderr=output,
+            )
+        self.enterContext(pool)
+        self.addCleanup(pool.kill)
+        wait_until(lambda: queue.describe().waiting, WAIT_S, "the pool waits for a job")
+
+        programs.put_todays(self.old)
+        queue.enqueue("the last job of the old worker")
+        wait_until(lambda: OTHER_VERSION in log.read_text(), WAIT_S, "the worker has answered")
+        self.assertNotIn("Traceback", log.read_text())
+
+
+if __name__ == "__main__":
+    unittest.main()
