@@ -9,13 +9,17 @@ snapshot that the other version made. long_rolling.py has the rolling upgrade un
 
 import os
 import shutil
+import subprocess
 import tempfile
 import unittest
+from pathlib import Path
 
+from raftnet import VERSION
 from raftnet.client import Client
+from raftnet.server import moverprocess
 from tests.documents import blocks
 from tests.documents.terminal import Terminal
-from tests.support import forks
+from tests.support import forks, launch
 from tests.upgrade import programs
 from tools.processes import HOST, LocalCluster, free_ports, wait_until
 
@@ -97,6 +101,30 @@ class SnapshotsTest(unittest.TestCase):
 
     def test_from_todays_leader(self):
         self.join(TODAYS, OLD)
+
+
+class ReplacedFilesTest(unittest.TestCase):
+    """The manual of 0.4.0 installs a new release over running nodes and pools."""
+
+    def test_a_pool_starts_todays_workers(self):
+        root = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
+        programs.unpack(programs.LAST_RELEASE, root)
+        Path(root, "jobs.py").write_text("import raftnet\ndef run(_): return raftnet.VERSION\n")
+        cluster = self.enterContext(LocalCluster(1, status_s=WAIT_S)).start()
+        queue = self.enterContext(Client(cluster.addresses, WAIT_S)).queue("jobs")
+        words = ("work", "jobs:run", "-q", "jobs", "--processes", "1", "--max-jobs", "1", "--quiet")
+        pool = subprocess.Popen(launch.command(cluster.addresses, *words, root=root), cwd=root)
+        self.enterContext(pool)
+        self.addCleanup(pool.kill)
+        wait_until(lambda: queue.describe().waiting, 2 * WAIT_S, "the pool waits for a job")
+
+        programs.put_todays(root)
+        self.assertNotEqual(queue.submit("first").result(WAIT_S), VERSION)
+        self.assertEqual(queue.submit("second").result(WAIT_S), VERSION)
+
+    def test_a_node_finds_its_mover(self):
+        source = Path(folder_of(OLD), "raftnet/server/moverprocess.py").read_text()
+        self.assertIn(f'_MODULE = "{moverprocess._MODULE}"', source)
 
 
 if __name__ == "__main__":
