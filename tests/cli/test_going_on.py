@@ -77,6 +77,9 @@ class Lines(GoingOn):
     def test_requests_that_were_cut_elsewhere(self):
         """What the earlier command sent may arrive while the later one asks."""
         encode = enqueue_encoder(b"Q")
+        check = open_check = crc32(encode(b""))
+        for line in self.lines[:2_400]:
+            open_check = crc32(line, open_check ^ 1)
         for cuts in ((1,), (3, 5), (700, 900), (2_000,)):
             with self.subTest(cuts):
                 session = ClientSession()
@@ -87,7 +90,7 @@ class Lines(GoingOn):
                     )
                     self.cluster.apply(body)
                     first = cut
-                place = LinePlace(1, crc32(encode(b"")), session.session, 1, 2_400).sent_now()
+                place = LinePlace(1, check, session.session, 1, 2_400, 0, open_check).sent_now()
                 words = ["enqueue", "-q", "Q", "-", "--resume", str(place)]
                 status, out, err = self.run_words(*words, given=self.given)
                 self.assertEqual((status, len(out.split()), err), (0, 2_500, ""))

@@ -42,13 +42,15 @@ class RunningNodesTest(unittest.TestCase):
         self.addCleanup(self.cluster.close)
         self.folder = os.path.join(self.cluster.directory, "program")
         programs.unpack(programs.LAST_RELEASE, self.folder)
+        old_client = os.path.join(self.cluster.directory, "client")  # its files are not replaced
+        programs.unpack(programs.LAST_RELEASE, old_client)
         self.enterContext(programs.nodes_of(self.folder))
         with forks.none():
             self.cluster.nodes[0].start().wait_ready()  # the others need not compile it again
             self.cluster.start()
             self.old = self.enterContext(
                 subprocess.Popen(
-                    [sys.executable, "-P", "-c", OLD_MQCLIENT, self.folder],
+                    [sys.executable, "-P", "-c", OLD_MQCLIENT, old_client],
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
                     stderr=subprocess.STDOUT,
@@ -59,7 +61,6 @@ class RunningNodesTest(unittest.TestCase):
         self.addCleanup(self.old.kill)
         self.client = self.enterContext(Client(self.cluster.addresses))
         self.history = History()
-        self.ask_old("status")  # so it has read all of its modules
 
     def work(self) -> None:
         """Two messages come, and one goes."""
