@@ -58,7 +58,8 @@ class CapacityCase(StoreCase):
 
 @only_linux
 class BacklogTest(CapacityCase):
-    memory, queues, nodes = "80M", 90, 1
+    # A move may fill 70 % of the limit, and an empty node already takes 40 MB of it.
+    memory, queues, nodes = "100M", 115, 1
 
     def test_a_backlog_that_is_larger_than_memory_is_shared(self):
         self.start("--memory", self.memory, nodes=self.nodes)
