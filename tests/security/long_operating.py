@@ -207,7 +207,7 @@ class ProgramsTest(unittest.TestCase):
     def test_zattd(self):
         (port,) = free_ports(1)
         (self.folder / "conf").write_text(json.dumps({"secret": secret_file(), "port": port}))
-        self.start("raftnet.zatt.zattd", "-c", str(self.folder / "conf"), "--s", str(self.folder))
+        self.start("raftnet.zatt.zattd", "-c", str(self.folder / "conf"), "-s", str(self.folder))
         words = ("-s", f"{HOST}:{port}", "kv", "put", "k", "v")
         self.assertEqual(run(*words, "--secret", secret_file())[0], 0)
         self.assertIn("requires a token", run(*words)[2])
