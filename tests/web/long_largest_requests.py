@@ -154,7 +154,7 @@ def messages() -> Iterator[Case]:
     )
     yield Case("a limit", "PUT /queues/full", 200, '{"max-messages": 1}')
     yield Case("refused lines", "POST /queues/full?lines", 409, b"\n" * LINES_MAX)
-    yield Case("binary lines", "POST /queues/b?lines", 201, (b"\xff" * 400 + b"\n") * 40_000)
+    yield Case("binary lines", "POST /queues/b?lines&raw", 201, (b"\xff" * 400 + b"\n") * 40_000)
     yield Case("a binary value", "PUT /kv/b", 200, b"\xff" * MIB)
     yield Case(
         "the most chunks",
