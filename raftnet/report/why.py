@@ -125,7 +125,7 @@ def memory_of(told: Statistics) -> MemoryUse | None:
 
 
 def _ask_memory(node: Endpoint, deadline: float, usual_s: float) -> MemoryUse | None:
-    """The same of memory alone."""
+    """Return the memory use of a node, or None if it does not answer."""
     try:
         return decode_memory_reply(ask_node(node, Kind.MEMORY, b"", Kind.MEMORY_REPLY, deadline,
                                             usual_s))
