@@ -194,6 +194,20 @@ class Link:
             self._waited_s = math.inf
         self._ended_in_silence = False
 
+    def check_silence(self, exchange, deadline: float) -> None:
+        """Probe a quiet node, and leave a silent one. A turn that blocks does this itself."""
+        if self.connection is None or self.is_readable:
+            return
+        try:
+            if self.liveness.needs_probe(clock()):
+                self._probe(self.connection, deadline, session_clock())
+            self.liveness.check(clock())
+        except OSError as error:
+            self._failed(exchange, error, deadline)
+        except BaseException:               # Ctrl-C: half a frame may have been sent
+            self._give_up()
+            raise
+
     def finish(self, exchange, deadline: float) -> None:
         """Turn until the exchange has nothing unanswered."""
         while exchange.unanswered:
@@ -368,6 +382,11 @@ class Link:
     def is_answered(self) -> bool:
         """Whether the link is connected, and something has come since it last sent anything."""
         return self.connection is not None and not self._is_waiting
+
+    @property
+    def is_readable(self) -> bool:
+        """Whether something has come that no turn has taken yet."""
+        return self.connection is not None and self.connection.readable
 
     def leave_silent_node(self) -> None:
         """Close an idle connection if another link has found its node silent since its last use."""
