@@ -95,6 +95,8 @@ class ClientSession:
         self.acknowledged = next_sequence - 1   # every reply up to here was received
         self.overdue = False                    # something unanswered may not be sent again
         self.dead = False                       # refused for good: no command can follow
+        # Its first owner may still use it, so no further command may follow, not even a CLOSE.
+        self.is_borrowed = resumed
         self._request_ids = itertools.count(1) if request_ids is None else request_ids
         self._waiting: list[bytes] = []         # submitted, not yet in a frame
         self._waiting_bytes = 0
