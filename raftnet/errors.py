@@ -42,6 +42,7 @@ class ErrorCode(IntEnum):
     UNAUTHENTICATED = 28
     FORBIDDEN = 29
     MOVED = 30
+    DIFFERENT_REQUEST = 31
 
 
 # What the reader of the code should do; one line each, also shown to people.
@@ -87,6 +88,8 @@ ERROR_MEANING = {
     ErrorCode.FORBIDDEN: "not executed: the token does not allow this; use one with more rights",
     ErrorCode.MOVED:
         "not executed here: another shard owns the name; read the map and send it there",
+    ErrorCode.DIFFERENT_REQUEST:
+        "not executed: the session began with a request that has another digest; use a new session",
 }
 
 

@@ -41,7 +41,7 @@ from raftnet.machine.sharding.operations import ShardOperations
 from raftnet.machine.versions import hide_newer
 from raftnet.raft.entry import HEADER_BYTES, Entry, EntryKind
 from raftnet.raft.membership import decode_membership
-from raftnet.wire import commands, operations, queueresults, requests
+from raftnet.wire import commands, digests, operations, queueresults, requests
 from raftnet.wire.operations import BOUNDED_SINCE, OPERATION_SINCE, Operation
 from raftnet.wire.requests import (
     INTERNAL_SESSION, NO_SESSION, REQUEST, REQUEST_HEAD_BYTES, SESSION_BYTES)
@@ -167,6 +167,11 @@ class Machine(MachineState):
         """The highest sequence of the session that was executed; None: unknown session."""
         known = self.sessions.by_id.get(session)
         return self.sessions.closed.last(session) if known is None else known.last
+
+    def request_digest(self, session: bytes) -> int:
+        """The digest of the session's first request; 0: none, or unknown session."""
+        known = self.sessions.by_id.get(session)
+        return 0 if known is None else known.digest
 
     def kept_reply(self, session: bytes, first_sequence: int) -> bytes | None:
         """The REPLY body of the frame that began there, where it is kept."""
@@ -418,7 +423,11 @@ class Machine(MachineState):
             if refusal is not None:
                 return refusal
             session = self.sessions.open(session_id, self.time_ms)
+            session.digest = digests.digest_in(first, acknowledged, self.state_version)
         elif first != session.last + 1:
+            if digests.differ(session.digest,
+                              digests.digest_in(first, acknowledged, self.state_version)):
+                return _refused(first, count, ErrorCode.DIFFERENT_REQUEST, "the digests differ")
             self.sessions.use(session_id, session, self.time_ms)
             at = session.find(first, count)
             return (_not_next(first, count, session.last) if at is None

@@ -4,7 +4,7 @@ Rules: while the members run programs of several versions, the replicated state 
 version that all of them know, and a command of a newer one gets status UNKNOWN on every node alike:
 on an old program because it does not know the operation, on a new one because its number is
 replaced here, before anything looks at the command, by one that is never given. So is the number
-of a setting that is newer, which is malformed on an old program. Lengths stay as
+of a setting that is newer or has a newer value, which is malformed on an old program. Lengths stay as
 they are, so that whatever is malformed is so on every node. Called only while the state is behind
 this program; else it costs a comparison a batch.
 """
@@ -61,5 +61,6 @@ def _hide_newer(data: bytearray, start: int, stop: int, version: int) -> None:
             return
         end = min(stop, count_at + 1 + _SETTING_BYTES * data[count_at])
         for at in range(count_at + 1, end, _SETTING_BYTES):
-            if queuecommands.SETTING_SINCE.get(data[at], 0) > version:
+            value = int.from_bytes(data[at + 1:at + _SETTING_BYTES])
+            if queuecommands.setting_since(data[at], value) > version:
                 data[at] = _NEVER_GIVEN

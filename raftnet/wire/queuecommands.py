@@ -33,7 +33,7 @@ from raftnet.errors import MalformedError
 from raftnet.wire.commands import decode_peek, split_messages
 from raftnet.wire.fields import (check_end, decode_name, encode_command, encode_name, encode_text,
                                  take, take_name, take_rest, take_text)
-from raftnet.wire.operations import ROWS, Operation
+from raftnet.wire.operations import BEGUN_WORK_SINCE, ROWS, Operation
 
 QUEUE_BACKOFF = 0xFFFF_FFFF_FFFF_FFFF       # delay of a NACK: the one that the queue's settings say
 REFUND = QUEUE_BACKOFF - 1                  # delay of a RELEASE: none, and the rate is given back
@@ -68,8 +68,9 @@ class Overflow(IntEnum):
 class Expired(IntEnum):
     """Values of the setting EXPIRED. Part of the protocol: never renumber."""
 
-    DEAD_LETTER = 0         # they go where DEAD_LETTER names a queue, and else are dropped
+    AUTO = 0                # a dead letter if work has begun, or if DEAD_LETTER names a queue
     DROP = 1
+    DEAD_LETTER = 2         # always a dead letter
 
 
 # What a queue has that was not told otherwise; the empty name stands for `<queue>.dead`.
@@ -78,7 +79,7 @@ SETTING_DEFAULTS = {
     int(Setting.MESSAGES_MAX): 0, int(Setting.BYTES_MAX): 0,
     int(Setting.OVERFLOW): int(Overflow.REFUSE), int(Setting.DEDUP_WINDOW_MS): 300_000,
     int(Setting.BACKOFF_MS): 1_000, int(Setting.BACKOFF_MAX_MS): 600_000,
-    int(Setting.EXPIRED): int(Expired.DEAD_LETTER), int(Setting.GROUP_LIMIT): 1,
+    int(Setting.EXPIRED): int(Expired.AUTO), int(Setting.GROUP_LIMIT): 1,
     int(Setting.LEASED_MAX): 0, int(Setting.RATE_PER_DAY): 0, int(Setting.PAUSED): 0}
 # The version of the replicated state that they came with; all others with version 2.
 SETTING_SINCE = {int(Setting.EXPIRED): 3, int(Setting.GROUP_LIMIT): 4, int(Setting.LEASED_MAX): 4,
@@ -299,6 +300,13 @@ def encode_configure(queue: bytes, settings: dict[int, int | bytes]) -> bytes:
     if _DEAD_LETTER in settings:
         parts.append(encode_text(settings[_DEAD_LETTER]))
     return encode_command(Operation.CONFIGURE, *parts)
+
+
+def setting_since(setting: int, value: int | bytes) -> int:
+    """Return the version of the replicated state from which a setting can have this value."""
+    if setting == Setting.EXPIRED and value == Expired.DEAD_LETTER:
+        return BEGUN_WORK_SINCE
+    return SETTING_SINCE.get(setting, 0)
 
 
 def decode_configure(command: bytes) -> tuple[bytes, dict[int, int | bytes]]:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from raftnet.errors import MalformedError
 from raftnet.wire.fields import (check_end, encode_counted, encode_text, take, take_counted,
                                  take_rest, take_text)
-from raftnet.wire.queuecommands import Setting
+from raftnet.wire.queuecommands import Expired, Setting
 
 
 class Outcome(IntEnum):
@@ -169,6 +169,7 @@ _INSPECTED = struct.Struct(">QBIQ")
 _EVENT = struct.Struct(">QQQIB")
 _NUMBERS = [int(setting) for setting in Setting if setting != Setting.DEAD_LETTER]
 _DESCRIBED = _NUMBERS[:8]       # those that DESCRIBE tells
+_BURIES_ALL = b"\1"             # ends a description whose setting EXPIRED is DEAD_LETTER
 
 
 def encode_enqueue_with_result(ids: list[int], duplicates: list[int]) -> bytes:
@@ -328,14 +329,19 @@ def decode_describe_result(payload: bytes) -> Description:
 
 def encode_describe_with_result(description: Description) -> bytes:
     """u8 configured, seven u64, u8 count, so many settings (u8 setting, u64 value), text dead
-    letter; for a DescriptionWith also its added values. More may follow."""
+    letter; for a DescriptionWith also its added values. Then the byte 1 if the setting EXPIRED is
+    DEAD_LETTER. Its row says AUTO, because older clients fail on that value. More may follow."""
     *numbers, settings = description
+    buries_all = settings.get(Setting.EXPIRED) == Expired.DEAD_LETTER
+    if buries_all:
+        settings = settings | {int(Setting.EXPIRED): int(Expired.AUTO)}
     rows = [_SETTING.pack(setting, settings[setting]) for setting in _NUMBERS
             if setting in settings]
     end = (_DESCRIPTION_END.pack(*description.added())
            if isinstance(description, DescriptionWith) else b"")
     return b"".join((_DESCRIPTION_WITH.pack(*numbers, len(rows)), *rows,
-                     encode_text(settings[Setting.DEAD_LETTER]), end))
+                     encode_text(settings[Setting.DEAD_LETTER]), end,
+                     _BURIES_ALL if buries_all else b""))
 
 
 def decode_describe_with_result(payload: bytes) -> Description:
@@ -353,7 +359,10 @@ def decode_describe_with_result(payload: bytes) -> Description:
                               {int(Setting.DEAD_LETTER): dead_letter} | found)
     if offset == len(payload):
         return description
-    return DescriptionWith.of(description, *take(_DESCRIPTION_END, payload, offset)[0])
+    added, offset = take(_DESCRIPTION_END, payload, offset)
+    if payload.startswith(_BURIES_ALL, offset):
+        description.settings[int(Setting.EXPIRED)] = int(Expired.DEAD_LETTER)
+    return DescriptionWith.of(description, *added)
 
 
 def encode_leases_result(now_ms: int, leases: list[tuple]) -> bytes:

@@ -24,7 +24,7 @@ class DescribeTest(MachineCase):
         self.ask(b"C" * 16, 1, queuecommands.encode_lease(b"v", 30, 1, 2000, b"c 1"))
         self.assertEqual(self.lines(2), [
             f"applied up to 4, digest {self.machine.digest:08x}",
-            "replicated time 5 ms, state version 6, next message id 5, next delivery 1",
+            "replicated time 5 ms, state version 7, next message id 5, next delivery 1",
             "2 queues with 4 messages",
             "queue q: 1 message, 300 bytes",
             f'    4 "{"x" * 200}"... (300 bytes) (sent 5 ms)',
@@ -57,12 +57,12 @@ class DescribeTest(MachineCase):
         self.fill()
         self.assertEqual(self.lines(), [
             f"applied up to 7, digest {self.machine.digest:08x}",
-            "replicated time 0 ms, state version 6, next message id 9, next delivery 6",
+            "replicated time 0 ms, state version 7, next message id 9, next delivery 6",
             "2 queues with 7 messages",
             "queue q: 2 messages, 2 bytes, 1 returned, 2 leased, 2 delayed",
             "    settings dead_letter default delivery_limit 2 ttl_ms 0 messages_max 9 bytes_max 0 "
             "overflow refuse dedup_window_ms 300000 backoff_ms 1000 backoff_max_ms 600000 expired "
-            "dead_letter group_limit 1 leased_max 0 rate_per_day 0 paused 0",
+            "auto group_limit 1 leased_max 0 rate_per_day 0 paused 0",
             '    3 "3" (delivered once, nacked at 0 ms in entry 4 by me "no")',
             '    4 "4"',
             '    leased 5:1 "5" (priority 6, delivered once, expires 500 ms) until 20 ms, taken '

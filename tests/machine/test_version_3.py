@@ -123,7 +123,7 @@ class MigrationTest(QueueCase):
 class SettingTest(QueueCase):
     def test_what_expires_is_dropped_where_that_was_said(self) -> None:
         self.configure(ttl_ms=10, dead_letter=b"late")
-        for expired, ids in ((Expired.DEAD_LETTER, [1]), (Expired.DROP, [1])):
+        for expired, ids in ((Expired.AUTO, [1]), (Expired.DROP, [1])):
             self.configure(expired=int(expired))
             self.enqueue(b"q", b"m")
             self.clock(self.machine.time_ms + 10)

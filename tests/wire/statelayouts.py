@@ -44,6 +44,8 @@ def _with_item(section: int, data: bytes) -> Machine:
     if section == SectionNumber.DEDUP_PERIODS:      # of an id that there is
         dedup = machine.executor.queues.make(data[1:1 + data[0]]).dedup = Dedup()
         dedup.add(b"id", 1, 1)
+    if section == SectionNumber.DIGESTS:            # of a session that there is
+        machine.sessions.open(data[:16], 0)
     bodies = BodyReader(STATE_VERSION, machine.executor.pager)
     (loader,) = [found.make_loader(machine, bodies) for found in SECTIONS
                  if found.number == section]
@@ -133,6 +135,11 @@ def _period_values(machine: Machine) -> tuple:
     return name, period.end_id, period.expires_ms
 
 
+def _digest_values(machine: Machine) -> tuple:
+    ((session_id, session),) = machine.sessions.by_id.items()
+    return session_id, session.digest
+
+
 def _key_values(machine: Machine) -> tuple:
     ((key, item),) = machine.executor.kv.by_key.items()
     return key, item.version, item.expires_ms, item.value
@@ -152,6 +159,8 @@ ITEM_LAYOUTS = {
         replies=(b"abb", [b"a", b"bb"])),
     ("Kept lease",): of_tuple(keptleases._REFERENCE.unpack, keptleases._REFERENCE.pack,
                               "first_delivery delivery_count"),
+    ("Digest of a session",): of_item(SectionNumber.DIGESTS, "session digest", _digest_values,
+                                      digest=2**63 + 2),
     ("Closed session",): of_item(SectionNumber.CLOSED_SESSIONS, "session last closed_ms",
                                  _closed_values),
     ("Counters",): of_item(SectionNumber.COUNTERS, "next_delivery version", _counter_values),

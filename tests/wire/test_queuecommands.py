@@ -333,7 +333,7 @@ class CodecsTest(unittest.TestCase):
             (transactions.decode_transact, b"\x18\0\0\0\1\0\0\0\0" + bytes(4)),
             (queueresults.decode_enqueue_with_result, b"\0\0\0\1" + bytes(8) + b"\2"),
             (kvcommands.decode_kv_list_result, b"\2" + bytes(4))]
-        for settings in ({0: 1}, {15: 1}, {14: 2}, {6: 2}, {10: 2}):
+        for settings in ({0: 1}, {15: 1}, {14: 2}, {6: 2}, {10: 3}):
             body = b"".join(struct.pack(">BQ", *pair) for pair in settings.items())
             none_or_unknown.append((queuecommands.decode_configure, b"\x0d\x01q\x01" + body))
         twice = struct.pack(">BQBQ", 2, 1, 2, 1)

@@ -12,9 +12,9 @@ from raftnet.raft.entry import Entry, decode_entries
 from raftnet.raft.membership import QUORUM_RULE_NAMES
 from raftnet.report.entries import entry_lines
 from raftnet.security.credentials import read_token
-from raftnet.wire import (auth, commands, joining, kvcommands, listings, memory, messagecommands,
-                          queuecommands, queueresults, requests, schedules, shards, snapshots,
-                          statistics, surveys, tokens, topics, watches)
+from raftnet.wire import (auth, commands, digests, joining, kvcommands, listings, memory,
+                          messagecommands, queuecommands, queueresults, requests, schedules, shards,
+                          snapshots, statistics, surveys, tokens, topics, watches)
 from raftnet.wire.bodies import decode_bodies, decode_bodies_reply
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import HEADER_BYTES, PEER_KINDS_FROM, FrameReader, Kind
@@ -151,7 +151,10 @@ def _request(body: bytes) -> str:
     shown = [describe_command(piece) for piece in pieces[:COMMANDS_SHOWN]]
     wrong = "" if len(pieces) == count else f" but {len(pieces)} are there"
     name = session.hex() if any(session) else "none"
-    return (f"session {name} sequence {first} acknowledged {acknowledged} commands "
+    third = f"acknowledged {acknowledged}"
+    if digest := digests.digest_in(first, acknowledged, digests.DIGESTS_SINCE):
+        third = f"digest {digest:x}" + " late" * (acknowledged & digests.LATE)
+    return (f"session {name} sequence {first} {third} commands "
             f"{count}{wrong}: {_joined(shown, len(pieces))}")
 
 

@@ -148,8 +148,13 @@ class Reference:
             self._refuse(name, first, ErrorCode.SESSION_EXPIRED)
             return
         last = last or 0
+        has_digest = self.version >= 7 and first == 1 and acknowledged >= 2**63
+        digest = acknowledged // 2 if has_digest else 0
         if first != last + 1:
             session = sessions.open.get(name)
+            if session is not None and digest and session.digest not in (0, digest):
+                self._refuse(name, first, ErrorCode.DIFFERENT_REQUEST)
+                return
             if session is not None:
                 sessions.use(name, now_ms)
             kept = None if session is None else session.kept.get(first)
@@ -164,6 +169,7 @@ class Reference:
             self._refuse(name, first, ErrorCode.SESSION_LIMIT)
             return
         session = sessions.begin(name)
+        session.digest = session.digest or digest
         sessions.use(name, now_ms)
         session.forget_acknowledged(acknowledged)
         session.last += len(pieces)

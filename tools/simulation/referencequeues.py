@@ -42,6 +42,7 @@ class Message:
     inside: bool = False        # it has one of the places of its group
     retrying: bool = False      # its current or last delay followed a delivery
     waiting: bool = False       # that delivery ended with a RELEASE, since state version 5
+    waited: bool = False        # such a delay has ended, since state version 7
     receipt: int = 0            # its last delivery, if that had the option LATE and still counts
     turn: int = 0               # its order in its group, from a batch until it is ready again
 
@@ -218,8 +219,9 @@ class ReferenceQueues(ReferenceKeys):
 
     def buries_expired(self, name: bytes) -> bool:
         """Return whether messages of the queue become dead letters at the end of their time."""
-        return bool(self.setting(name, Setting.DEAD_LETTER)
-                    and self.setting(name, Setting.EXPIRED) != Expired.DROP)
+        expired = self.setting(name, Setting.EXPIRED)
+        return (expired == Expired.DEAD_LETTER
+                or expired == Expired.AUTO and bool(self.setting(name, Setting.DEAD_LETTER)))
 
     def is_throttled(self, name: bytes, is_lease: bool) -> bool:
         """Return whether the throttle keeps the queue from delivering a message."""
@@ -370,12 +372,16 @@ class ReferenceQueues(ReferenceKeys):
             self.enter(to, replace(message, keep_ms=0) if self.why_no_jobs(to, 1) else message)
 
     def time_out(self, name: bytes, message: Message) -> None:
-        """Its time has ended: it is dropped, or a dead letter where a queue for these was named,
-        unless the end of its time is the last that happened to it."""
+        """Its time has ended: it is dropped, or a dead letter where the settings say so or work has
+        begun, unless the end of its time is the last that happened to it."""
         self.fail(name, message, b"expired")
-        named = self.buries_expired(name) and self.setting(name, Setting.DEAD_LETTER)
-        if named and (not message.history or message.history[-1].reason != Reason.TTL_EXPIRED):
-            self.bury(name, named, message, self.event(message, Reason.TTL_EXPIRED))
+        has_begun = not message.origin and (message.deliveries or message.history or message.waited)
+        is_kept = self.buries_expired(name) or (
+            has_begun and self.state_version >= 7
+            and self.setting(name, Setting.EXPIRED) == Expired.AUTO)
+        dead = is_kept and self.dead_letters_of(name)
+        if dead and (not message.history or message.history[-1].reason != Reason.TTL_EXPIRED):
+            self.bury(name, dead, message, self.event(message, Reason.TTL_EXPIRED))
         else:
             self.gone[message.id] = "expired"
 
@@ -453,7 +459,7 @@ class ReferenceQueues(ReferenceKeys):
         if message.turn:        # a batch leaves no late receipt, and a dead letter is in no group
             message = replace(message, receipt=0, turn=0 if message.origin else message.turn)
         if 0 < message.expires_ms <= self.now_ms:
-            self.time_out(name, message)
+            self.time_out(name, replace(message, waited=message.waited or bool(delay_ms)))
         elif delay_ms:
             due_ms = self.now_ms + delay_ms
             message = replace(message, retrying=True)
@@ -519,6 +525,8 @@ class ReferenceQueues(ReferenceKeys):
         """It is ready now, behind all others of its priority; or its time has ended."""
         queue = self.make(name)
         queue.delayed = [one for one in queue.delayed if one[1].id != message.id]
+        if message.waiting and self.state_version >= 7:
+            message = replace(message, waited=True)
         if 0 < message.expires_ms <= self.now_ms:
             self.time_out(name, message)
         elif message.turn:

@@ -78,6 +78,7 @@ class Session:
     last: int = 0
     used_ms: int = 0
     kept: dict[int, Kept] = field(default_factory=dict)  # by first sequence
+    digest: int = 0  # of its first request
 
     @property
     def waits(self) -> bool:

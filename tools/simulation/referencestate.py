@@ -10,11 +10,11 @@ from itertools import takewhile
 from raftnet.wire import commands, jobs, queuecommands, queueresults
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
-from raftnet.wire.queuecommands import SETTING_DEFAULTS, SETTING_SINCE, Setting
+from raftnet.wire.queuecommands import SETTING_DEFAULTS, SETTING_SINCE, Expired, Setting
 from raftnet.wire.queueresults import Description, DescriptionWith, Outcome, Reason
 from raftnet.wire.transactions import KeyCondition, QueueCondition, TransactCondition
 from tools.simulation.referencemessages import ReferenceMessages
-from tools.simulation.referencequeues import RETURNED_BYTES, Lease, Message, Queue
+from tools.simulation.referencequeues import DEAD_ENDING, RETURNED_BYTES, Lease, Message, Queue
 from tools.simulation.referencereceives import ReferenceReceives
 from tools.simulation.referencerequest import EMPTY, OK, REPLY_FULL, Prepared, Result, over_limit
 from tools.simulation.referenceschedules import ReferenceSchedules
@@ -136,7 +136,8 @@ class State(ReferenceSchedules, ReferenceReceives, ReferenceMessages, ReferenceT
 
     def _prepare_configure(self, command: bytes) -> Prepared:
         name, changes = queuecommands.decode_configure(command)
-        if any(SETTING_SINCE.get(setting, 1) > self.state_version for setting in changes):
+        if any(SETTING_SINCE.get(setting, 1) > self.state_version for setting in changes) or (
+                changes.get(Setting.EXPIRED) == Expired.DEAD_LETTER and self.state_version < 7):
             return int(Status.MALFORMED), b""
         for setting, text in ((Setting.TTL_MS, b"ttl_ms_max"),
                               (Setting.DEDUP_WINDOW_MS, b"ttl_ms_max"),
@@ -152,6 +153,11 @@ class State(ReferenceSchedules, ReferenceReceives, ReferenceMessages, ReferenceT
             queue = self.make(name)
             if queue.settings is None and configured >= self.config.settings_max:
                 return self.text(*over_limit(b"settings_max"))
+            after = (queue.settings or {}) | changes
+            has_default = not name.endswith(DEAD_ENDING) and len(name) <= 250
+            if after.get(Setting.EXPIRED) == Expired.DEAD_LETTER and not (
+                    has_default or after.get(Setting.DEAD_LETTER)):
+                return self.text(*over_limit(b"no dead-letter queue for expired messages"))
             rate = self.setting(name, Setting.RATE_PER_DAY)
             if changes.get(Setting.RATE_PER_DAY, rate) != rate:
                 self.change_rate(name, changes[Setting.RATE_PER_DAY])
@@ -159,7 +165,7 @@ class State(ReferenceSchedules, ReferenceReceives, ReferenceMessages, ReferenceT
             if changes.get(Setting.DEDUP_WINDOW_MS, window_ms) < window_ms and (
                     self.state_version >= 5):
                 self.shorten_window(name, changes[Setting.DEDUP_WINDOW_MS])
-            queue.settings = (queue.settings or {}) | changes
+            queue.settings = after
             return OK, b""
         return OK, perform
 

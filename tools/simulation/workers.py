@@ -203,7 +203,7 @@ class SimulatedWorker(Caller):
             Setting.DEDUP_WINDOW_MS: lambda: self._pick((0, 300, 300, 1_000, 300_000)),
             Setting.BACKOFF_MS: lambda: randint(0, 500),
             Setting.BACKOFF_MAX_MS: lambda: randint(0, 3_000),
-            Setting.EXPIRED: lambda: randint(0, 1)}
+            Setting.EXPIRED: lambda: randint(0, 2)}
         return queuecommands.encode_configure(SPARE if chance(20) else self._queue(), {
             int(setting): draw() for setting, draw in drawn.items() if chance(30)})
 

@@ -6,7 +6,6 @@ import contextlib
 from raftnet.cli import arguments as kinds
 from raftnet.cli.commands import (QUEUE, Argument, Commands, Section, argument, local_option,
                                   one_of, resume_option)
-from raftnet.cli.display import expiryhint
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
@@ -20,7 +19,7 @@ from raftnet.input.messageuuids import id_in_uuid
 from raftnet.report.jsonforms import (default_dead_letter, description_object, lease_object,
                                       listed_object, settings_object)
 from raftnet.report.textrows import Row, description_rows, setting_rows, settings_for_scripts
-from raftnet.wire.queuecommands import Expired, Setting
+from raftnet.wire.queuecommands import Setting
 
 COMMANDS = Commands()
 _NAMED_MAX = 10     # names in one note
@@ -47,14 +46,6 @@ def _print_rows(rows: list[Row], output: Output) -> None:
     explained = _ZERO_MEANS if output.readable else {}
     output.rows([(name, f"0 ({explained[name]})" if name in explained and value in ("0", "0s")
                   else value) for name, value in rows])
-
-
-def _explain_expired(rows: list[Row], queue: str, settings: dict, output: Output) -> list[Row]:
-    """On a terminal, say in the row `expired` if messages are dropped in spite of its value."""
-    if not output.readable or not expiryhint.needs_dead_letter_queue(settings):
-        return rows
-    explained = f"dead-letter (but {expiryhint.dropped_until(queue)})"
-    return [(name, explained if name == "expired" else value) for name, value in rows]
 
 
 @COMMANDS.add(
@@ -107,8 +98,7 @@ def describe(client: Client, arguments: argparse.Namespace, output: Output) -> i
     if output.as_json:
         output.document(description_object(arguments.queue, found))
         return DONE
-    rows = description_rows(arguments.queue, found, readable=output.readable)
-    _print_rows(_explain_expired(rows, arguments.queue, found.settings, output), output)
+    _print_rows(description_rows(arguments.queue, found, readable=output.readable), output)
     return DONE
 
 
@@ -140,7 +130,7 @@ def leases(client: Client, arguments: argparse.Namespace, output: Output) -> int
     "that has not been configured.", _QUEUE_NEEDED,
     argument("--dead-letter", metavar="QUEUE",
              help="name of the dead-letter queue; \"\" restores the default (default: this queue's "
-             "name followed by .dead, which gets no expired messages unless you name it here)"),
+             "name followed by .dead)"),
     argument("--delivery-limit", metavar="N", type=kinds.number, help="maximum number of "
              "deliveries of a message; if the last one fails, the message moves to the dead-letter "
              "queue (0: unlimited; default: 20)"),
@@ -162,8 +152,9 @@ def leases(client: Client, arguments: argparse.Namespace, output: Output) -> int
     argument("--backoff-max", metavar="TIME", type=kinds.delay,
              help="maximum retry delay of a failed job (default: 10m)"),
     argument("--expired", type=str.lower, choices=WORDS["expired"], help="action when a message "
-             "expires: dead-letter moves it to the queue set with --dead-letter, or drops it if "
-             "none is set; drop always drops it (default: dead-letter)"),
+             "expires: dead-letter moves it to the dead-letter queue, and drop drops it; auto "
+             "moves it if work on it has begun or if you have set --dead-letter, and otherwise "
+             "drops it (default: auto)"),
     argument("--group-limit", metavar="N", type=kinds.number, help="number of messages of each "
              "group that may be ready or in flight at once; above 1, a group's order is not kept "
              "(0: unlimited; default: 1)"),
@@ -187,7 +178,7 @@ def configure(client: Client, arguments: argparse.Namespace, output: Output) -> 
     if settings:
         queue.configure(**settings)
         found = dict(setting_value(name, value) for name, value in settings.items())
-        if warning := _useless_settings(queue, settings) or _dropped_messages(queue, settings):
+        if warning := _useless_settings(queue, settings):
             output.say(warning)
     else:
         found = queue.describe().settings
@@ -195,10 +186,7 @@ def configure(client: Client, arguments: argparse.Namespace, output: Output) -> 
         output.document(settings_object(found, arguments.queue))
     else:
         shown = found if settings or output.readable else settings_for_scripts(found)
-        rows = setting_rows(shown, arguments.queue, readable=output.readable)
-        if not settings:
-            rows = _explain_expired(rows, arguments.queue, found, output)
-        _print_rows(rows, output)
+        _print_rows(setting_rows(shown, arguments.queue, readable=output.readable), output)
     return DONE
 
 
@@ -213,20 +201,6 @@ def _useless_settings(queue: Queue, given: dict) -> str:
     return (f"{' and '.join(useless)} will have no effect until you set --dead-letter: this queue "
             "has no default dead-letter queue, because its name ends in .dead or is too long to "
             "add .dead")
-
-
-def _dropped_messages(queue: Queue, given: dict) -> str:
-    """Return a warning if the given settings leave expired messages without a dead-letter queue."""
-    if given.get("expired") != Expired.DEAD_LETTER and given.get("dead_letter") != "":
-        return ""
-    try:
-        settings = queue.describe().settings
-    except RaftnetError:        # the change has succeeded, so the command must not fail
-        return ""
-    if not expiryhint.needs_dead_letter_queue(settings):
-        return ""
-    return (f"expired messages are {expiryhint.dropped_until(queue.name)}: they move only to a "
-            "dead-letter queue that you have named")
 
 
 def settings_given(arguments: argparse.Namespace) -> dict:

@@ -35,7 +35,11 @@ NAMES = {
 # Settings whose values are words.
 WORDS = {
     "overflow": {"refuse": int(Overflow.REFUSE), "dead-letter": int(Overflow.DEAD_LETTER)},
-    "expired": {"dead-letter": int(Expired.DEAD_LETTER), "drop": int(Expired.DROP)},
+    "expired": {
+        "auto": int(Expired.AUTO),
+        "dead-letter": int(Expired.DEAD_LETTER),
+        "drop": int(Expired.DROP),
+    },
 }
 TIMES = (Setting.TTL_MS, Setting.DEDUP_WINDOW_MS, Setting.BACKOFF_MS, Setting.BACKOFF_MAX_MS)
 _FLAGS: dict[int | str, int] = {True: 1, False: 0, "yes": 1, "no": 0}

@@ -31,7 +31,7 @@ _REVOKING = select(lambda row: row.relieves and row.rule.role is Role.ADMIN)
 class Session:
     """One client's position. Invariant: firsts rises, len(firsts) == len(replies)."""
 
-    __slots__ = ("last", "used_ms", "waiting", "firsts", "replies")
+    __slots__ = ("last", "used_ms", "waiting", "firsts", "replies", "digest")
 
     def __init__(self, now_ms: int):
         self.last = 0                               # highest sequence that was executed
@@ -39,6 +39,7 @@ class Session:
         self.waiting = 0                            # how many of `replies` are None
         self.firsts: list[int] = []                 # first sequence of each kept frame
         self.replies: list[bytes | None] = []       # its REPLY body; None: still waiting
+        self.digest = 0                             # of its first request (wire/digests.py), or 0
 
     def find(self, first: int, count: int | None = None) -> int | None:
         """Position of the kept frame that begins at `first` (and has `count` commands)."""

@@ -14,6 +14,9 @@ from raftnet.wire.queueresults import Event
 
 # (numbers, consumer 1, text 1, consumer 2, text 2, ...), or () if there is no event.
 History = tuple[bytes, ...]
+# The history of a message that has no event, but has waited after a delivery. It shows that work
+# on the message has begun. The first event replaces it, and shows the same.
+WAITED: History = (b"",)
 _NUMBERS = Struct(">QQQIB")  # the fields of an Event before its texts
 
 

@@ -6,7 +6,7 @@ message has no deliveries, expiry, origin, history or tags, and its place is its
 knows when it was sent. A ready Message looks like a plain one only after a RELEASE.
 """
 
-from raftnet.machine.contents.history import History, unpack
+from raftnet.machine.contents.history import WAITED, History, unpack
 from raftnet.machine.paging.page import Body
 from raftnet.wire.queueresults import Event
 from raftnet.wire.receives import encode_row_end
@@ -75,6 +75,12 @@ class Message:
         return Message(self.place, self.id, self.body, self.priority, self.deliveries + 1,
                        self.expires_ms, self.origin, self.events, self.sent_ms, self.ready_ms,
                        self.tags, receipt, turn)
+
+    def waited(self) -> "Message":
+        """Return the same message, with a history that shows that work on it has begun."""
+        return Message(self.place, self.id, self.body, self.priority, self.deliveries,
+                       self.expires_ms, self.origin, self.events or WAITED, self.sent_ms,
+                       self.ready_ms, self.tags, self.receipt, self.turn)
 
     def with_body(self, body: Body) -> "Message":
         """Return the same message with its body stored elsewhere."""

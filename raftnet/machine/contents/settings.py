@@ -12,7 +12,7 @@ from raftnet.wire.queuecommands import SETTING_DEFAULTS, Expired, Setting
 DEAD_LETTER_ENDING = b".dead"
 _NAME_BYTES_MAX = 255
 _LIMIT = int(Setting.DELIVERY_LIMIT)
-_DROP = int(Expired.DROP)
+_AUTO, _DEAD_LETTER = int(Expired.AUTO), int(Expired.DEAD_LETTER)
 
 
 class Settings(NamedTuple):
@@ -50,8 +50,9 @@ class Settings(NamedTuple):
 
     @property
     def buries_expired(self) -> bool:
-        """Whether a message becomes a dead letter when its time to live ends."""
-        return bool(self.dead_letter) and self.expired != _DROP
+        """Whether a message becomes a dead letter when its time to live ends, even if no work on it
+        has begun."""
+        return self.expired == _DEAD_LETTER or self.expired == _AUTO and bool(self.dead_letter)
 
     @property
     def is_special(self) -> bool:

@@ -20,11 +20,13 @@ from raftnet.machine.contents.message import Message, Waiting, later
 from raftnet.machine.contents.queue import MESSAGE_OVERHEAD_BYTES, Queue
 from raftnet.machine.contents.queuelosses import note_loss
 from raftnet.machine.contents.senttimes import SPARE, Finder, forget
-from raftnet.machine.contents.settings import Settings, default_dead_letter, defaults_of
+from raftnet.machine.contents.settings import DEFAULTS, Settings, default_dead_letter, defaults_of
 from raftnet.machine.operations import groupsandjobs
 from raftnet.machine.operations.handlers import LIMIT, OK, REPLY_FULL, Result
 from raftnet.wire import jobs
 from raftnet.wire.listings import WAITING_SINCE
+from raftnet.wire.operations import BEGUN_WORK_SINCE
+from raftnet.wire.queuecommands import Expired
 from raftnet.wire.queueresults import (Event, Reason, encode_lease_result,
                                        encode_lease_with_result, encode_tags)
 from raftnet.wire.slots import first_delivery
@@ -403,7 +405,7 @@ class Deliveries:
             delay_ms = min(settings.backoff_max_ms, settings.backoff_ms
                            << min(message.deliveries - 1, _DOUBLINGS_MAX))
         if message.expires_ms and message.expires_ms <= executor.now_ms:
-            self._time_out(name, queue, message)
+            self._time_out(name, queue, self._after_wait(message) if delay_ms else message)
         elif delay_ms:
             due_ms = later(executor.now_ms, delay_ms)
             if message.expires_ms:
@@ -464,6 +466,8 @@ class Deliveries:
 
     def after_delay(self, name: bytes, queue: Queue, due_ms: int, message: Message) -> None:
         """Add a message whose delay ended at that time to the end of its queue or group."""
+        if type(message) is Waiting:
+            message = self._after_wait(message)
         if message.expires_ms and message.expires_ms <= self._executor.now_ms:
             self._time_out(name, queue, message, was_delivered(message))
         elif message.tags and not was_delivered(message):
@@ -473,6 +477,12 @@ class Deliveries:
                                                   message.at(self.place(), due_ms, message.turn))
         else:
             self.put(name, queue, message.at(self.place(), due_ms))
+
+    def _after_wait(self, message: Message) -> Message:
+        """Record that a consumer has made the message wait, if that matters when it expires."""
+        if message.expires_ms and self._executor.state_version >= BEGUN_WORK_SINCE:
+            return message.waited()
+        return message
 
     def _expire(self, name: bytes, queue: Queue) -> None:
         message = queue.expiries.earliest()[2]
@@ -489,19 +499,28 @@ class Deliveries:
         queue.dedup.remove_first()
         self._executor.dedup_count -= 1
 
+    def _buries(self, queue: Queue, message: Message) -> bool:
+        """Return whether the queue's settings make a dead letter of this expired message."""
+        settings = queue.settings or DEFAULTS
+        if settings.buries_expired:
+            return True
+        # Each counted attempt and each wait has left a history. A dead letter has one too, but its
+        # time to live is its retention period.
+        return bool(message.events and not message.origin and settings.expired == Expired.AUTO
+                    and self._executor.state_version >= BEGUN_WORK_SINCE)
+
     def _time_out(self, name: bytes, queue: Queue, message: Message,
                   is_inside: bool = True) -> None:
         """A message that is nowhere any more has come to the end of its time: it is gone, or a dead
-        letter where the queue was told of a queue for these, and not to drop it. Where that was the
-        last that happened to it too, it is gone: queues could send it round in a circle for ever.
+        letter. Where that was the last that happened to it too, it is gone: queues could send it
+        round in a circle for ever.
         """
-        settings = queue.settings
-        dead = settings.dead_letter if settings is not None and settings.buries_expired else b""
+        dead = self.dead_letters_of(name, queue) if self._buries(queue, message) else b""
         executor = self._executor
         if message.tags:
             executor.groups_and_jobs.fail(name, queue, message, groupsandjobs.EXPIRED,
                                           is_inside=is_inside)
-        if not dead or message.events and message.history[-1].reason == _TTL_EXPIRED:
+        if not dead or message.history and message.history[-1].reason == _TTL_EXPIRED:
             count_events(executor, queue, EXPIRED)
             if not message.origin:      # a dead letter's time to live is its retention period
                 note_loss(queue, executor.now_ms)

@@ -13,7 +13,7 @@ from raftnet.machine.contents.eventcounts import RELEASED
 from raftnet.machine.contents.leases import Lease
 from raftnet.machine.contents.message import later
 from raftnet.machine.contents.queue import Queue
-from raftnet.machine.contents.settings import DEFAULTS, Settings, defaults_of
+from raftnet.machine.contents.settings import DEFAULTS, Settings, default_dead_letter, defaults_of
 from raftnet.machine.operations.deliveries import Deliveries
 from raftnet.machine.operations.handlers import (EMPTY, IN_USE, LIMIT, OK, REPLY_FULL, STALE,
                                                  Prepared, Result, handles)
@@ -266,7 +266,10 @@ class QueueOperations:
         before = queue.settings
         if before is None and executor.configured >= self._config.settings_max:
             return executor.text(LIMIT, b"settings_max")
-        self._set(queue, (before or defaults_of(name)).changed(changes))
+        settings = (before or defaults_of(name)).changed(changes)
+        if settings.buries_expired and not (settings.dead_letter or default_dead_letter(name)):
+            return executor.text(LIMIT, b"no dead-letter queue for expired messages")
+        self._set(queue, settings)
         window_ms = queue.settings.dedup_window_ms
         if (queue.dedup and window_ms < (before or DEFAULTS).dedup_window_ms
                 and executor.state_version >= BOUNDED_SINCE):
@@ -335,6 +338,7 @@ class QueueOperations:
             _DESCRIPTION_WITH_BYTES if tells_all else _DESCRIPTION_BYTES)
         tells_groups = tells_all and executor.state_version >= _GROUPS_SINCE
         size += _GROUPS_BYTES if tells_groups else 0
+        size += tells_all and settings.expired == queuecommands.Expired.DEAD_LETTER
         values = settings.by_number()
         if executor.state_version < _PAUSED_SINCE:
             del values[Setting.PAUSED]

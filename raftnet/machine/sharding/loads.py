@@ -26,7 +26,7 @@ _LARGE_ITEM_BYTES = 100  # of any other message, or of a session
 _LEASE_BYTES = 40  # more for a leased message
 _RECORD_BYTES = 140  # of a queue, settings, a subscription, a reply or a closed session
 _RUN_BYTES_MIN = 8_192  # a long queue repeats its name less often than once in this many bytes
-_SMALL_ITEM_BYTES = 24  # of the head of a run of plain messages, or of a shortened window
+_SMALL_ITEM_BYTES = 24  # of the head of a run of plain messages, a shortened window or a digest
 CLOSED_SESSION = Load(_RECORD_BYTES, memory.KEY_BYTES)
 
 
@@ -120,8 +120,11 @@ def of_session(machine: MachineState, session_id: bytes) -> Load:
     leases instead of the messages. If those messages are in another slot, they may stay behind, and
     the reply must then contain them. So such a reply also counts at its full size.
     """
-    replies = machine.sessions.by_id[session_id].replies
+    session = machine.sessions.by_id[session_id]
+    replies = session.replies
     size = _LARGE_ITEM_BYTES
+    if session.digest:
+        size += _SMALL_ITEM_BYTES
     for reply in replies:
         size += _RECORD_BYTES + len(reply or b"")
         if not reply or not keptleases.is_kept(reply):  # it is not in the short form

@@ -100,7 +100,7 @@ class _Shift:
         message.expires_ms = self.deadline(message.expires_ms)
         message.sent_ms = self.convert_past_time(message.sent_ms)
         message.ready_ms = self.convert_past_time(message.ready_ms)
-        if message.events:  # the packed history; `message.history` unpacks it
+        if message.history:
             message.events = pack(
                 event._replace(
                     taken_ms=self.convert_past_time(event.taken_ms),

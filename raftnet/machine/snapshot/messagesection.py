@@ -5,8 +5,8 @@ delivery, the delayed ones by due time, the ready ones by priority and place, an
 for their turn by group and rank. Ready messages are compared with the plain ones of their
 priority, which were loaded before, in one pass along both. An item ends with the enqueue time
 (since version 3 of the replicated state) and the tags (since version 4), and may have the marks of
-a RECEIVE (since version 5). If the snapshot refers to pages, each queue begins with its compact
-messages (expiring.py), in packed items.
+a RECEIVE (since version 5). A flag stands for the history WAITED (since version 7). If the snapshot
+refers to pages, each queue begins with its compact messages (expiring.py), in packed items.
 """
 
 import struct
@@ -18,7 +18,7 @@ from raftnet.errors import MalformedError
 from raftnet.machine.containers.sortedset import SortedSet
 from raftnet.machine.contents.expiring import ExpiringSet
 from raftnet.machine.contents.groups import Groups, was_delivered
-from raftnet.machine.contents.history import History, pack, shared
+from raftnet.machine.contents.history import WAITED, History, pack, shared
 from raftnet.machine.contents.leases import Lease
 from raftnet.machine.contents.message import Message, Waiting, later
 from raftnet.machine.contents.queue import Level, Queue
@@ -30,7 +30,7 @@ from raftnet.machine.snapshot.sectionitems import (PIECE_BYTES, ROWS_MAX, ascend
                                                    packed_item, take, take_name, take_packed,
                                                    take_text)
 from raftnet.wire.listings import WAITING_SINCE
-from raftnet.wire.operations import Operation
+from raftnet.wire.operations import BEGUN_WORK_SINCE, Operation
 from raftnet.wire.queueresults import Event, Reason, encode_history, take_history
 from raftnet.wire.slots import COUNTER_MASK, first_delivery
 
@@ -44,6 +44,7 @@ _ZEROS = bytes(27)
 _U32 = struct.Struct(">I")
 _SENT = _KEEP = struct.Struct(">Q")
 _TAGGED, _MARKED = 1, 2     # the flags that say what follows
+_WAITED = 4                 # the flag for the history WAITED
 _MARKS = struct.Struct(">QQ")       # Message.receipt, Message.turn
 SENT_SINCE = 3          # the version of the replicated state
 _RELEASE_SINCE, _REJECT_SINCE = Operation.RELEASE.row.since, Operation.REJECT.row.since
@@ -67,7 +68,8 @@ def message_items(machine: MachineState, bodies: BodyWriter) -> Iterator[bytes]:
                                 message.deliveries, message.expires_ms, until_ms, delivery,
                                 taken_ms), texts,
             _U32.pack(length), body, _SENT.pack(message.sent_ms) if version >= SENT_SINCE else b"",
-            b"" if version < JOBS_SINCE else _marked(message) if message.receipt or message.turn
+            b"" if version < JOBS_SINCE
+            else _flagged(message) if message.receipt or message.turn or message.events == WAITED
             else b"\1" + message.tags if message.tags else b"\0"))
 
     by_name = executor.queues.by_name
@@ -92,9 +94,11 @@ def message_items(machine: MachineState, bodies: BodyWriter) -> Iterator[bytes]:
             yield item(head, _BEHIND, message)
 
 
-def _marked(message: Message) -> bytes:
-    return (bytes((_MARKED + _TAGGED * bool(message.tags),)) + message.tags
-            + _MARKS.pack(message.receipt, message.turn))
+def _flagged(message: Message) -> bytes:
+    marks = _MARKS.pack(message.receipt, message.turn) if message.receipt or message.turn else b""
+    flags = (_TAGGED * bool(message.tags) + _MARKED * bool(marks)
+             + _WAITED * (message.events == WAITED))
+    return bytes((flags,)) + message.tags + marks
 
 
 def _compact_items(head: bytes, messages: ExpiringSet, bodies: BodyWriter) -> Iterator[bytes]:
@@ -117,7 +121,8 @@ class MessageLoader:
         self._due_ms_max = later(machine.time_ms, executor.config.delay_ms_max)
         self._tells_sent = machine.state_version >= SENT_SINCE
         self._has_tags = machine.state_version >= JOBS_SINCE
-        self._flags_max = _TAGGED + _MARKED * (machine.state_version >= RECEIVE_SINCE)
+        self._flags_max = (_TAGGED + _MARKED * (machine.state_version >= RECEIVE_SINCE)
+                           + _WAITED * (machine.state_version >= BEGUN_WORK_SINCE))
         self._reasons = (_REASONS if machine.state_version >= _REJECT_SINCE
                          else _REASONS - {Reason.REJECTED})
         self._sent_ms = 0               # of the last message: mostly the same object serves
@@ -174,7 +179,12 @@ class MessageLoader:
                 raise MalformedError("invalid snapshot: a message's enqueue time is in the future")
         tags, marks = b"", ()
         if self._has_tags:
+            flags_at = offset
             tags, marks, offset = self._take_flagged(piece, offset)
+            if piece[flags_at] & _WAITED:
+                if events or not expires_ms:
+                    raise MalformedError("invalid snapshot: a message has invalid flags")
+                events = WAITED
         if name != self._name:
             self._begin(name)
         if not (1 <= message_id <= place < self._executor.next_message_id
@@ -299,7 +309,7 @@ class MessageLoader:
         if where == _LEASED:
             is_valid = receipt in (0, delivery) and (receipt or turn)
         elif where == _READY:       # a SETTLE may restore its lease
-            is_valid = (not turn and message.deliveries and message.events
+            is_valid = (not turn and message.deliveries and message.history
                         and self._is_given(receipt))
         else:
             is_valid = (turn and not receipt and not message.origin

@@ -17,7 +17,7 @@ from raftnet.machine.snapshot.bodies import BodyReader, BodyWriter
 from raftnet.machine.snapshot.sectionitems import (ascending, columns, name_item, take, take_column,
                                                    take_name, take_text)
 from raftnet.wire.operations import Operation
-from raftnet.wire.queuecommands import Expired, Overflow
+from raftnet.wire.queuecommands import Expired, Overflow, Setting, setting_since
 from raftnet.wire.receives import OPTIONS_MAX
 
 # Delivery limit to longest back-off; dead-letter queue; since version 3 what expired messages do.
@@ -81,6 +81,7 @@ class SettingsLoader:
 
     def __init__(self, machine: MachineState):
         self._executor = machine.executor
+        self._version = machine.state_version
         self._has_expired = machine.state_version >= _EXPIRED_SINCE
         self._has_limits = machine.state_version >= JOBS_SINCE
         self._has_paused = machine.state_version >= _PAUSED_SINCE
@@ -111,6 +112,7 @@ class SettingsLoader:
         if (max(settings.ttl_ms, settings.dedup_window_ms) > config.ttl_ms_max
                 or max(settings.backoff_ms, settings.backoff_max_ms) > config.delay_ms_max
                 or settings.overflow > max(Overflow) or expired > max(Expired)
+                or expired and setting_since(Setting.EXPIRED, expired) > self._version
                 or dead_letter == name or settings.paused > 1
                 or free_ns > (self._free_ns_max if settings.rate_per_day else 0)):
             raise MalformedError("invalid snapshot: invalid queue settings")

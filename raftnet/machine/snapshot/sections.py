@@ -49,6 +49,7 @@ class SectionNumber(IntEnum):
     SHARDS = 17
     THROTTLE = 18
     DEDUP_PERIODS = 19
+    DIGESTS = 20
     END = 255           # how many items there were (pieces.py)
 
 
@@ -148,6 +149,7 @@ SECTIONS = (
             capacitysections.ThrottleLoader),
     Section(SectionNumber.DEDUP_PERIODS, 5, capacitysections.period_items,
             capacitysections.PeriodLoader),
+    Section(SectionNumber.DIGESTS, 7, sessionsections.digest_items, sessionsections.DigestLoader),
 )
 
 

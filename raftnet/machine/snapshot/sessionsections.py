@@ -1,4 +1,5 @@
-"""The sections of a snapshot about clients: waiting requests, sessions and closed sessions.
+"""The sections of a snapshot about clients: waiting requests, sessions and their digests, and closed
+sessions.
 
 A session stores the replies to its recent requests, for retries. A request is identified by its
 session and its first sequence number, and the list `firsts` has that number for each reply. A
@@ -29,10 +30,12 @@ from raftnet.machine.snapshot.sectionitems import (
     take_column,
     take_name,
 )
+from raftnet.wire.digests import DIGEST_MIN, LATE
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION
 
 _WAIT = struct.Struct(">16sQQQI")  # session, sequence, deadline, number, count; the queue follows
 _SESSION = struct.Struct(">16sQQ")  # id, last sequence, used_ms; a column of replies follows
+_DIGEST = struct.Struct(">16sQ")  # a session's id, and the digest of its first request
 
 
 # --- waiting requests, in the order of their arrival
@@ -214,6 +217,45 @@ class SessionLoader:
         self._previous_order = order
         self._waits_in_sessions += session.waiting
         self._sessions.restore(session_id, session, self._reply_bytes)
+
+
+# --- digests, in the order of their sessions' ids
+
+
+def digest_items(machine: MachineState) -> Iterator[bytes]:
+    """Yield one item for each session whose first request had a digest."""
+    yield from sorted(
+        _DIGEST.pack(session_id, session.digest)
+        for session_id, session in machine.sessions.by_id.items()
+        if session.digest
+    )
+
+
+class DigestLoader:
+    """Loads the items of `digest_items`."""
+
+    def __init__(self, machine: MachineState) -> None:
+        self._sessions = machine.sessions
+        self._previous_id = b""
+        self._digests: dict[bytes, int] = {}  # by session id
+
+    def item(self, piece: bytes, offset: int, _starts_piece: bool) -> int:
+        """Load one digest, and return the offset after it."""
+        session_id, digest = take(_DIGEST, piece, offset)
+        if session_id <= self._previous_id:
+            raise MalformedError("invalid snapshot: digests are out of order")
+        if digest < DIGEST_MIN or digest & LATE:
+            raise MalformedError("invalid snapshot: invalid digest")
+        self._previous_id = session_id
+        self._digests[session_id] = digest
+        return offset + _DIGEST.size
+
+    def end(self) -> None:
+        """Give each session its digest. The last session is added only by SessionLoader's `end`."""
+        for session_id, digest in self._digests.items():
+            if session_id not in self._sessions.by_id:
+                raise MalformedError("invalid snapshot: a digest has no session")
+            self._sessions.by_id[session_id].digest = digest
 
 
 # --- closed sessions: in the order in which they were closed

@@ -42,8 +42,9 @@ def suspend(store: Checkpoints, inbox: Inbox, waits: dict[str, Pending]) -> None
             children.wake_if_ended(store.message, awaited_children)
             return
 
-    # An event has just arrived, so the job runs again without a delay.
-    store.save({}, {"release": store.message})
+    # An event has just arrived, so the job runs again at once. The shortest delay tells the nodes
+    # that this is a wait, and so that the job must not be dropped if it expires.
+    store.save({}, {"release": store.message, "delay": DELAY_MIN_S})
 
 
 def succeed(store: Checkpoints, inbox: Inbox, operations: list[Operation]) -> list[Any]:

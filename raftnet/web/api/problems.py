@@ -54,6 +54,7 @@ OF_CODE: dict[int, int] = {
     ErrorCode.UNAUTHENTICATED: 401,
     ErrorCode.FORBIDDEN: 403,
     ErrorCode.MOVED: 409,
+    ErrorCode.DIFFERENT_REQUEST: 422,
 }
 # The HTTP status for a command that was executed but did nothing. Other statuses are not errors.
 OF_STATUS: dict[int, int] = {

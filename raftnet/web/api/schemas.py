@@ -64,7 +64,7 @@ _SETTING: dict[str, Schema] = {
     "dead_letter": {"type": ["string", "null"]},
     "paused": {"type": "boolean"},
     "overflow": {"enum": ["refuse", "dead_letter"]},
-    "expired": {"enum": ["dead_letter", "drop"]},
+    "expired": {"enum": ["auto", "dead_letter", "drop"]},
 }
 
 

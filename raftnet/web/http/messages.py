@@ -6,6 +6,7 @@ A *Work* says how to handle one request, and is chosen from the head before the 
 
 import asyncio
 import json
+import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from http import HTTPStatus
@@ -15,6 +16,7 @@ JSON = "application/json"
 TEXT = "text/plain; charset=utf-8"
 BYTES = "application/octet-stream"
 _PROBLEM = "application/problem+json"
+_CHARSET = re.compile(r';\s*charset="?([^\s;"]+)', re.IGNORECASE)  # in a Content-Type
 
 
 class Request(NamedTuple):
@@ -29,6 +31,12 @@ class Request(NamedTuple):
     query: str = ""  # without the question mark
     headers: Mapping[str, str] = {}  # never modified
     body: bytes = b""
+
+    @property
+    def charset(self) -> str:
+        """The encoding that the Content-Type names, or "" if it names none."""
+        named = _CHARSET.search(self.headers.get("content-type", ""))
+        return named[1] if named else ""
 
 
 @dataclass(slots=True)

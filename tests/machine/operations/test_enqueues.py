@@ -85,14 +85,15 @@ class EnqueueWithTest(QueueCase):
         self.clock(60)
         self.assertEqual(self.ack(first), [0])
         self.clock(100)
-        self.assertEqual(self.machine.executor.queues.by_name, {})
+        self.assertEqual(list(self.machine.executor.queues.by_name), [b"q.dead"])
+        self.assertEqual(self.bodies(b"q.dead"), [b"2"])
 
     def test_a_delay_is_cut_at_the_end_of_the_time_to_live(self):
         self.put(b"1", ttl_ms=50)
         self.nack(self.lease(at=0)[0], 1000)
         self.assertEqual(self.machine.next_deadline_ms(), 50)
         self.clock(50)
-        self.assertEqual(self.machine.executor.queues.by_name, {})
+        self.assertEqual(list(self.machine.executor.queues.by_name), [b"q.dead"])
 
     def test_a_queue_that_names_its_dead_letters_keeps_what_timed_out(self):
         self.configure(ttl_ms=50, dead_letter=b"d")

@@ -243,7 +243,7 @@ class DescribeTest(unittest.TestCase):
              "OK configured ready 1 bytes 2 delayed 3 leased 4 waiting 5 held bytes 6 dedup ids 7 "
              "dead_letter default delivery_limit 20 ttl_ms 0 messages_max 0 bytes_max 0 overflow "
              "refuse dedup_window_ms 300000 backoff_ms 1000 backoff_max_ms 600000 expired "
-             "dead_letter group_limit 1 leased_max 0 rate_per_day 0 paused 0"),
+             "auto group_limit 1 leased_max 0 rate_per_day 0 paused 0"),
             (Status.OK, queueresults.encode_describe_with_result(queueresults.DescriptionWith.of(
                 DESCRIPTION._replace(settings={1: b""}), 8, 9, 10, queueresults.Bound.RATE)),
              Operation.DESCRIBE_WITH,

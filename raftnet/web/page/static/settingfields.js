@@ -23,7 +23,7 @@ export const FIELD_GROUPS = {
     {
       option: "dead-letter",
       label: "Dead-letter queue",
-      hint: "Empty: the default, which gets no expired messages",
+      hint: "Empty: the default",
     },
   ],
   Delivery: [
@@ -85,15 +85,11 @@ export const FIELD_GROUPS = {
     {
       option: "expired",
       label: "When a message expires",
-      hint: "Dead-lettering needs a name in the field Dead-letter queue",
-      choices: {"dead-letter": "Dead-letter it", drop: "Drop it"},
+      hint: "Automatic keeps it if work on it has begun, or if you name a dead-letter queue",
+      choices: {auto: "Automatic", "dead-letter": "Dead-letter it", drop: "Drop it"},
     },
   ],
 };
-
-const FIELDS = Object.values(FIELD_GROUPS).flat();
-
-export const fieldOf = option => FIELDS.find(field => field.option === option);
 
 const defaultDeadLetterQueue = ({name}) =>
   name.endsWith(".dead") ? "none" : `${name}.dead (default)`;

@@ -3,7 +3,7 @@
 
 import {act, problemOf} from "./ask.js";
 import {draw, h} from "./dom.js";
-import {FIELD_GROUPS, fieldOf, jsonMember, placeholder, storedText} from "./settingfields.js";
+import {FIELD_GROUPS, jsonMember, placeholder, storedText} from "./settingfields.js";
 
 // The form of the queue that was shown last. It outlives the view, so unsaved edits are kept.
 let currentForm = null;
@@ -109,7 +109,7 @@ class SettingsForm {
       {key: field.option},
       h("label", {for: id}, field.label, this.#edits.has(field) && h("b", {}, "edited")),
       this.#drawControl(field, id),
-      h("p", {id: `${id}-hint`, class: "about"}, this.#hintOf(field)),
+      h("p", {id: `${id}-hint`, class: "about"}, field.hint),
     );
   }
 
@@ -133,15 +133,6 @@ class SettingsForm {
       autocapitalize: "off",
       spellcheck: "false",
     });
-  }
-
-  // Expired messages move only to a dead-letter queue that is named, never to the default one.
-  #hintOf(field) {
-    if (field.option !== "expired") return field.hint;
-    if (this.#textOf(field) === "drop" || this.#textOf(fieldOf("dead-letter"))) return field.hint;
-    const {name} = this.#queue;
-    const example = name.endsWith(".dead") ? "a name" : `${name}.dead`;
-    return [h("b", {}, "Dropped"), ` until you enter ${example} in the field Dead-letter queue`];
   }
 }
 
