@@ -53,7 +53,7 @@ def move(client: Client, messages: list[LeasedMessage]) -> tuple[int, int]:
             return len(numbers), conflicts
         except StateRefusedError as refusal:
             if refusal.status != Status.CONFLICT:
-                client.nack(receipts)       # a lease has ended: give back those that we still have
+                client.nack(receipts, 0)    # a lease has ended: give back those that we still have
                 return 0, conflicts
             conflicts += 1                  # another worker was faster: read its sum
 

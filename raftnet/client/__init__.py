@@ -6,7 +6,8 @@ once, even if it is retried.
     with Client(["127.0.0.1:5001"]) as client:
         client.queue("jobs").enqueue("hello")
         for message in client.queue("jobs").consume():
-            print(message.text)
+            with message:
+                print(message.text)
 
 help(Client) and help(Queue) describe the methods. Their arguments and results use these types,
 each of which has its own help():
@@ -19,7 +20,7 @@ each of which has its own help():
     jobs            Job, JobOutcome, JobProgress, Schedule
     keys            KeyItem (a KvItem), KeyMapping, Condition, ConditionKind, NO_CONDITION
     locks           Lock, Leadership
-    watches         Watching
+    watches         Watching, WatchEvent
     the cluster     Endpoint, NodeStatus, MemberStatus, Changed, HeldSnapshot, Entry, EntryKind
     access control  Grant, Role, TokenRow, Credential
     statistics      Statistics, Limit, PeerStatistics, QueueStatistics, Table
@@ -63,6 +64,7 @@ from raftnet.client.values.messages import (Enqueued, IdOutcomes, KeyItem, Messa
                                             Purged, QueueSize, unwrap_sqs)
 from raftnet.client.values.receipts import AsyncLeasedMessage, LeasedMessage, Receipt
 from raftnet.client.values.results import JobOutcome, JobProgress
+from raftnet.client.watching import Event as WatchEvent
 from raftnet.client.watching import Watching
 from raftnet.errors import (DiskFullError, ErrorCode, JobError, LockError, MalformedError,
                             NoAnswerError, RaftnetError, RefusedError, StateRefusedError,
@@ -102,7 +104,7 @@ __all__ = [
     "Overflow", "PeerStatistics", "Purged", "Queue", "QueueSize", "QueueStatistics", "RaftnetError",
     "Reason", "Receipt", "RefusedError", "Reject", "Retry", "Role", "Schedule", "Setting",
     "SoftTimeLimit", "StateRefusedError", "Statistics", "Status", "StorageError", "Table",
-    "TokenRow", "Waiter", "Watching", "unwrap_sqs"]
+    "TokenRow", "Waiter", "WatchEvent", "Watching", "unwrap_sqs"]
 
 # Stored pickles name these modules.
 sys.modules.update({f"{__name__}.{old}": sys.modules[moved.__module__] for old, moved in (

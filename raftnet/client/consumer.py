@@ -11,22 +11,20 @@ parent's messages alone.
 
 import contextlib
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 from raftnet.client.blocking.acks import BlockingAcks
 from raftnet.client.blocking.repeating import RepeatingThread, Wakeup
 from raftnet.client.blocking.stopping import END_S, Stop
-from raftnet.client.calls import leases
 from raftnet.client.calls.acks import Confirm
 from raftnet.client.calls.consuming import FULL_WAIT_S, ConsumeLoop
-from raftnet.client.calls.steps import Items, Operation
+from raftnet.client.calls.steps import Items
 from raftnet.client.core.logs import warn
 from raftnet.client.core.process import FORKED, this_process
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.times import Time
 from raftnet.errors import NoAnswerError, RaftnetError
-from raftnet.wire.queueresults import Outcome
 
 
 class Consumer:
@@ -34,13 +32,13 @@ class Consumer:
     options.
 
         for message in queue.consume():
-            work(message.text)
+            with message:
+                work(message.text)
 
-    By default, each message is acknowledged when the loop asks for the next one. The loop waits for
-    new messages until `stop` is called or `wait_s` passes without one.
+    The loop waits for new messages until `stop` is called or `wait_s` passes without one.
 
-    If `break` or an exception ends the loop, its messages go back to the queue. That counts as a
-    failed attempt for the current message, but not for prefetched ones.
+    If `break` or an exception ends the loop, its unsettled messages go back to the queue. That
+    counts as a failed attempt for the current message, but not for prefetched ones.
     """
 
     def __init__(
@@ -52,8 +50,7 @@ class Consumer:
         wait_s: Time | None,
         consumer: str | None,
         stop: Stop | None = None,
-        ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack,
-        auto_ack: bool = True,
+        auto_ack: bool | None = None,
     ) -> None:
         self._client = client
         self._queue = queue
@@ -71,7 +68,6 @@ class Consumer:
             lambda: self._stop.asked,
             warn,
             auto_ack,
-            ending,  # makes the request that settles each processed message
         )
         self._new_loop()  # raises for invalid arguments now
 
@@ -83,7 +79,7 @@ class Consumer:
     def __iter__(self) -> Iterator[LeasedMessage]:
         loop = self._new_loop()
         changed = Wakeup()
-        if not self._auto_ack:
+        if self._auto_ack is False:
             loop.held.on_change = changed.set
         acks = BlockingAcks(self._client, loop.held, warn, self._queue)
         keeper = _LeaseKeeper(self._client, loop)

@@ -187,23 +187,25 @@ class Queue:
     # --- loops of consumers
 
     def consume(self, lease_s: Time = 30.0, prefetch: int = 10, wait_s: Time | None = None,
-                consumer: str | None = None, *, auto_ack: bool = True) -> Consumer:
+                consumer: str | None = None, *, auto_ack: bool | None = None) -> Consumer:
         """The messages one after the other, for a loop of your own:
 
             for message in queue.consume():
-                work(message.text)
+                with message:
+                    work(message.text)
 
-        The next turn acknowledges the message. Leaving the loop by `break`, `return` or an
-        exception gives it back, without a reason; `with message:` in the loop knows the exception,
-        and sends it. Or call the message's own ack, nack and extend. A message whose `with` block
-        is open is settled by that block alone.
+        The block acknowledges the message at its end, and has it retried after an exception. Or
+        call the message's own ack, nack or reject. Moving on from a message that is neither settled
+        nor inside its block raises MalformedError, and the message stays in the queue. Leaving the
+        loop by `break`, `return` or an exception gives such a message back, without a reason.
 
         After a quick job, the loop and `with message:` send the acknowledgement without waiting for
         the reply. This thread's next call, the end of the loop and closing the client wait for it.
 
-        To hand messages to other threads, give `auto_ack=False`. The loop then acknowledges
-        nothing, and waits while `prefetch` messages are unsettled. Their leases are extended until
-        they are settled, also after the loop has ended.
+        To settle messages later, in other threads or in batches, pass `auto_ack=False`. The loop
+        then waits while `prefetch` messages are unsettled. Their leases are extended until they are
+        settled, also after the loop has ended. With `auto_ack=True`, moving on acknowledges the
+        message.
 
         `lease_s`: how soon others get the messages of a program that died. While it lives, leases
         are extended in the background. `prefetch`: up to so many are taken at once; 1 for work that
@@ -355,8 +357,6 @@ class Queue:
         has: dead_letter="failed", delivery_limit=5, ttl="1h", max_messages=1000, max_bytes="64M",
         overflow="dead-letter", dedup_window=300, backoff=1, backoff_max="10m", expired="drop",
         group_limit=1, max_leased=4, rate="100/m" (a number is per second), paused=True.
-
-        Expired messages are dropped unless `dead_letter` is set, also with expired="dead-letter".
         """
         return self._perform(queues.configure(self._name, settings))
 

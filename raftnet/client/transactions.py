@@ -10,7 +10,7 @@ An operation is a dict with one verb; texts are strings, times are seconds, "5m"
     {"lease": QUEUE, "seconds": S}                  more: "count", "consumer"
     {"ack": RECEIPT}                                a receipt ("ID:DELIVERY"), or a list of them;
                                                     more: "result": VALUE (one receipt only)
-    {"nack": RECEIPT}                               more: "delay" (S or "backoff"), "reason"
+    {"nack": RECEIPT}                               more: "delay" (default "backoff"), "reason"
     {"release": RECEIPT}                            like nack, but uses no attempt; more: "delay"
     {"reject": RECEIPT}                             more: "reason"
     {"extend": RECEIPT, "seconds": S}

@@ -244,7 +244,7 @@ class Connections(OwnPrefixCase):
 
     def end_leases(self):
         _, leases = self.queue.leases()
-        client.nack([f"{lease.id}:{lease.delivery}" for lease in leases])
+        client.nack([f"{lease.id}:{lease.delivery}" for lease in leases], 0)
 
     def test_a_late_acknowledgement_removes_a_message_that_has_returned(self):
         self.begin()

@@ -26,6 +26,14 @@ class ActionsTest(unittest.TestCase):
     setUp = test_commandline.CommandLineTest.setUp
     run_words = test_commandline.CommandLineTest.run_words
 
+    def test_a_nack_without_a_delay_waits_for_the_backoff(self):
+        self.run_words("configure", "--backoff", "10m")
+        self.run_words("enqueue", "plain", "backoff", "zero")
+        self.run_words("dequeue", "--lease", "60", "-n", "3")
+        for words in (["1:1"], ["--backoff", "2:2"], ["--delay", "0", "3:3"]):
+            self.assertEqual(self.run_words("nack", *words)[0], 0)
+        self.assertEqual(self.run_words("peek", "-n", "3"), (0, "zero\n", ""))
+
     def test_lease_ack_nack_extend(self):
         ClusterTime(self.cluster).let_pass(1)
         self.run_words("enqueue", "a\tb", "c")
@@ -34,7 +42,7 @@ class ActionsTest(unittest.TestCase):
         self.assertEqual(self.run_words("dequeue", "--lease", "0.5"), (3, "", ""))
         self.assertEqual(self.run_words("extend", "--lease", "90", "1:1", "2:2"),
                          (0, "1:1 extended\n2:2 extended\n", ""))
-        self.assertEqual(self.run_words("nack", "--reason", "no luck", "1:1"),
+        self.assertEqual(self.run_words("nack", "--delay=0", "--reason", "no luck", "1:1"),
                          (0, "1:1 returned\n", ""))
         status, out, err = self.run_words("ack", "1:1", "2:2")
         self.assertEqual((status, out), (1, "1:1 stale\n2:2 acknowledged\n"))
@@ -87,7 +95,7 @@ class ActionsTest(unittest.TestCase):
         (lease,) = json.loads(self.run_words("--json", "leases", "-n", "1")[1])
         self.assertEqual((lease["receipt"], lease["consumer"]), ("1:1", "me"))
         self.assertEqual(lease["ends_in_ms"], 60_000)
-        self.run_words("nack", "--reason", "no luck", "1:1")
+        self.run_words("nack", "--delay=0", "--reason", "no luck", "1:1")
         first, event, second = self.run_words("inspect", "--sent")[1].splitlines()
         self.assertTrue(first.startswith("1\tpriority 0\tdeliveries 1\t"), first)
         self.assertTrue(first.endswith("\tone"), first)
@@ -110,7 +118,7 @@ class ActionsTest(unittest.TestCase):
         self.assertEqual(self.run_words("redrive", "-q", "graves"), (3, "0\n", ""))
         self.assertIn("redriven", self.run_words("inspect", "-q", "q")[1])
         self.run_words("dequeue", "-q", "q", "--lease", "60")
-        self.run_words("nack", "1:2")
+        self.run_words("nack", "--delay=0", "1:2")
         found = self.run_words("--json", "redrive", "-q", "graves", "--to", "other", "-n", "9")
         self.assertEqual((found[0], json.loads(found[1])), (0, {"moved": 1, "left": 0}))
         self.assertEqual(self.run_words("peek", "-q", "other")[1], "poison\n")
@@ -144,7 +152,7 @@ class ActionsTest(unittest.TestCase):
         self.assertEqual(lines, [
             "dead-letter\tq.dead (default)", "delivery-limit\t20", "ttl\t90.5", "max-messages\t2",
             "max-bytes\t0", "overflow\tdead-letter", "dedup-window\t300", "backoff\t1",
-            "backoff-max\t600", "expired\tdead-letter"])
+            "backoff-max\t600", "expired\tauto"])
         self.assertIn("dead-letter\tnone", self.run_words("configure", "-q", "q.dead")[1])
         self.run_words("enqueue", "-q", "q", "message")
         lines = self.run_words("describe", "-q", "q")[1].splitlines()
@@ -381,7 +389,7 @@ class LibraryTest(unittest.TestCase):
             self.assertEqual(client.queue("none").purge(), 0)
             queue.configure(delivery_limit=1, dead_letter="dead")
             queue.enqueue_batch(["x"] * 15)
-            client.nack([message.receipt for message in queue.lease(60, 15)])
+            client.nack([message.receipt for message in queue.lease(60, 15)], 0)
             self.assertEqual(client.queue("dead").redrive(limit=12), 12)
             client.queue("dead").enqueue("no dead letter: it stays")
             self.assertEqual(client.queue("dead").redrive(), 3)
@@ -417,7 +425,7 @@ class LibraryTest(unittest.TestCase):
         with self.assertRaisesRegex(MalformedError,
                                     "the settings are dead_letter, delivery_limit, ttl, "):
             queue.configure(size=1)
-        for wrong in ({"overflow": "x"}, {"overflow": []}, {"expired": 2}, {"ttl": "1x"},
+        for wrong in ({"overflow": "x"}, {"overflow": []}, {"expired": 3}, {"ttl": "1x"},
                       {"max_messages": 1, "messages_max": 1}, {"delivery_limit": "5"},
                       {}, {"nonsense": 1}, {"ttl_ms": 5}, {"bytes_max": 1.5}, {"bytes_max": -1},
                       {"ttl_s": -1}, {"dead_letter": "x" * 256}):

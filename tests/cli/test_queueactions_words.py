@@ -211,9 +211,11 @@ class WordsTest(unittest.TestCase):
         for how in ("word", "list"):
             lease = self.run_words("dequeue", "--lease", "60")[1].split("\t")[0]
             if how == "word":
-                self.assertEqual(self.run_words("nack", "--reason", "ü" * 200, lease)[0], 0)
+                self.assertEqual(self.run_words("nack", "--delay=0", "--reason", "ü" * 200,
+                                                lease)[0], 0)
             else:
-                self.assertEqual(self.execute([{"nack": lease, "reason": "ü" * 200}])[0], 0)
+                nack = {"nack": lease, "delay": 0, "reason": "ü" * 200}
+                self.assertEqual(self.execute([nack])[0], 0)
             (message,) = json.loads(self.run_words("--json", "inspect")[1])
             self.assertEqual(message["history"][-1]["text"], "ü" * 126 + "...")
 
@@ -221,7 +223,7 @@ class WordsTest(unittest.TestCase):
 
     def test_help_says_what_is_true(self):
         for words, text in (
-                (["nack"], "returns to its original position immediately"),
+                (["nack"], "waits for the queue's backoff"),
                 (["enqueue"], "counted from the end of any --delay"),
                 (["enqueue"], "default: 0, which uses the queue's ttl setting"),
                 (["queues"], "configured or contains messages (ready, delayed or leased)"),

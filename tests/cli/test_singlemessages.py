@@ -250,7 +250,7 @@ class InspectTest(MessagesCase):
 
     def test_users_text_is_escaped(self):
         self.queue.enqueue(HOSTILE)
-        self.queue.lease(60)[0].nack(reason=HOSTILE)
+        self.queue.lease(60)[0].nack(0, reason=HOSTILE)
         self.queue.lease(60, consumer=HOSTILE)
         first, event = self.typed("inspect --id 1")[1].splitlines()
         self.assertEqual(first.split("\t")[-2:], [f"by {ESCAPED}", ESCAPED])

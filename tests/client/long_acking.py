@@ -17,7 +17,7 @@ from raftnet.client import AsyncClient, Client, RefusedError
 from raftnet.client.calls import consuming
 from raftnet.errors import ErrorCode
 from tests.client import asyncface
-from tests.client.test_pipelined_acks import in_block, plain
+from tests.client.test_pipelined_acks import auto_ack_for, in_block, plain
 from tests.support.secretfiles import secret_file
 from tools.processes import LocalCluster, wait_until
 
@@ -53,7 +53,7 @@ class Case(unittest.TestCase):
     def assert_drains(self, queue, job, jobs=JOBS, **options):
         seen = []
         with self.assertNoLogs("raftnet"):
-            for message in queue.consume(**{"wait_s": 0} | options):
+            for message in queue.consume(**{"wait_s": 0, "auto_ack": auto_ack_for(job)} | options):
                 seen.append(int(message.text))
                 job(message)
         self.assertEqual(seen, list(range(jobs)))
@@ -70,7 +70,7 @@ class OneNodeTest(Case):
         for queue, job in self.forms():
             lost = []
             with self.assertLogs("raftnet") as told:
-                for message in queue.consume(wait_s=0):
+                for message in queue.consume(wait_s=0, auto_ack=True):
                     if message.text in ("4", "6"):
                         self.other.nack(message.receipt, 600)
                         lost.append(message)
@@ -80,12 +80,12 @@ class OneNodeTest(Case):
 
     def test_break_and_stop(self):
         for queue, job in self.forms():
-            for message in queue.consume():
+            for message in queue.consume(auto_ack=True):
                 if message.text == "12":
                     break
                 job(message)
             self.assert_left(queue, 12)
-            loop = queue.consume()
+            loop = queue.consume(auto_ack=True)
             for message in loop:
                 job(message)
                 if message.text == "24":
@@ -116,7 +116,7 @@ class OneNodeTest(Case):
     def test_the_largest_messages(self):
         queue = self.other.queue("large")
         queue.enqueue_many([bytes(1 << 20)] * 12)
-        self.assertEqual(sum(1 for _ in queue.consume(wait_s=0)), 12)
+        self.assertEqual(sum(1 for _ in queue.consume(wait_s=0, auto_ack=True)), 12)
 
     def test_ctrl_c_at_any_time(self):
         self.addCleanup(signal.signal, signal.SIGALRM, signal.getsignal(signal.SIGALRM))
@@ -125,7 +125,7 @@ class OneNodeTest(Case):
         for _ in range(ROUNDS):
             queue, done = self.filled(self.other), []
             with self.assertNoLogs("raftnet"), contextlib.suppress(KeyboardInterrupt):
-                for message in queue.consume(wait_s=LIMIT_S):
+                for message in queue.consume(wait_s=LIMIT_S, auto_ack=True):
                     done.append(message.id)
                     if len(done) == 2:
                         signal.setitimer(signal.ITIMER_REAL, chance.uniform(0.0001, 0.005))
@@ -135,7 +135,7 @@ class OneNodeTest(Case):
 
     def test_a_task_that_is_cancelled_during_the_combined_request(self):
         async def work(queue):
-            async for message in queue.consume():
+            async for message in queue.consume(auto_ack=True):
                 if message.text == "6":
                     self.cluster.nodes[0].suspend()
                     asyncio.get_running_loop().call_later(0.02, asyncio.current_task().cancel)
@@ -182,7 +182,7 @@ class ThreeNodesTest(Case):
         for queue, job in self.forms():
             seen = []
             with self.assertNoLogs("raftnet"):
-                for message in queue.consume(lease_s=600):
+                for message in queue.consume(lease_s=600, auto_ack=True):
                     seen.append(int(message.text))
                     if message.text == "15":
                         leader = self.cluster.leader()
@@ -227,7 +227,7 @@ def held(queue):
 
 
 def die_at(queue, job, fatal):
-    for message in queue.consume(lease_s=600):
+    for message in queue.consume(lease_s=600, auto_ack=True):
         if int(message.text) == fatal:
             os.kill(os.getpid(), signal.SIGKILL)
         job(message)

@@ -72,12 +72,12 @@ class ClientTest(Case):
         self.enterContext(warnings.catch_warnings(action="ignore", category=ResourceWarning))
         self.client = self.enterContext(Client(self.cluster.endpoint, LIMIT_S))
 
-    def check_loop(self, job):
+    def check_loop(self, job, auto_ack=None):
         def attempt(interrupted):
             queue, done = self.client.queue(uuid.uuid4().hex), []
             ids = queue.enqueue_batch(["job"] * JOBS)
             with interrupted:
-                for message in queue.consume(lease_s=600, wait_s=0):
+                for message in queue.consume(lease_s=600, wait_s=0, auto_ack=auto_ack):
                     job(message, done)
             self.assertEqual(self.client._caller.unsettled, [])
             # One command, because the node may still be executing an interrupted request.
@@ -87,7 +87,7 @@ class ClientTest(Case):
         self.at_every_point(attempt, 200)
 
     def test_a_loop(self):
-        self.check_loop(lambda message, done: done.append(message.id))
+        self.check_loop(lambda message, done: done.append(message.id), auto_ack=True)
 
     def test_a_loop_with_blocks(self):
         def job(message, done):

@@ -37,7 +37,7 @@ class LeavingTest(AsyncCase):
 
     async def test_by_break_and_the_end_of_the_client(self) -> None:
         async with self.new_client() as client:
-            async for message in client.queue().consume():
+            async for message in client.queue().consume(auto_ack=True):
                 if message.text == "1":
                     self.assertEqual(self.left(), list("34"))
                     break
@@ -71,7 +71,7 @@ class LeavingTest(AsyncCase):
 
         async def work() -> None:
             try:
-                async for message in self.queue.consume():
+                async for message in self.queue.consume(auto_ack=True):
                     if message.text == "1":
                         asyncio.current_task().cancel()
             except asyncio.CancelledError as error:
@@ -99,7 +99,7 @@ class LeavingTest(AsyncCase):
         client = self.new_client()
 
         async def work(name: str) -> None:
-            async for _ in client.queue(name).consume():
+            async for _ in client.queue(name).consume(auto_ack=True):
                 await client.close()
 
         waiting = await self.waiting(work("empty"))

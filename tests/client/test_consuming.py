@@ -96,14 +96,14 @@ class MessagesTest(ConsumerCase):
 
     def test_a_lease_that_ended(self) -> None:
         (message,) = self.queue.lease(60)
-        self.client.nack(message.receipt)
+        self.client.nack(message.receipt, 0)
         self.assertEqual(message.extend(), Outcome.STALE)
         self.assertTrue(message.lost)
 
     def test_dequeue_for_a_time(self) -> None:
         message = self.queue.dequeue(lease_s=60)
         self.assertEqual((message.text, message.deliveries), ("0", 1))
-        message.nack()
+        message.nack(0)
         self.assertEqual(self.left(), "01234")
         self.assertIsNone(self.client.queue("none").dequeue(lease_s=60))
 
@@ -149,9 +149,9 @@ class LoopTest(ConsumerCase):
 
     consumer = consumer  # the module of its loops
 
-    def test_the_next_turn_acknowledges(self) -> None:
+    def test_with_auto_ack_the_next_turn_acknowledges(self) -> None:
         seen = []
-        for message in self.queue.consume(prefetch=2, wait_s=0):
+        for message in self.queue.consume(prefetch=2, wait_s=0, auto_ack=True):
             seen.append((message.text, self.queue.describe().leased))
         self.assertEqual(seen, [("0", 1), ("1", 2), ("2", 1), ("3", 2), ("4", 1)])
         self.assertEqual(self.left(), "")
@@ -161,7 +161,7 @@ class LoopTest(ConsumerCase):
             for _ in self.queue.consume():
                 return
 
-        for message in self.queue.consume():
+        for message in self.queue.consume(auto_ack=True):
             if message.text == "2":
                 break
         self.assertEqual(self.left(), "234")
@@ -180,6 +180,8 @@ class LoopTest(ConsumerCase):
                 )
             elif message.text == "2":
                 message.nack(delay_s=60)
+            else:
+                self.client.ack(message.receipt)
         self.assertEqual((self.left(), self.queue.describe().delayed), ("", 1))
         self.assertEqual(self.client.queue("odd").size().messages, 2)
 
@@ -207,7 +209,7 @@ class LoopTest(ConsumerCase):
         self.assertEqual(list(loop), [])
 
     def test_stop_lets_the_message_of_now_end(self) -> None:
-        loop = self.queue.consume()
+        loop = self.queue.consume(auto_ack=True)
         for _ in loop:
             loop.stop()
         self.assertEqual(self.left(), "1234")
@@ -229,7 +231,7 @@ class LoopTest(ConsumerCase):
     @mock.patch.object(consuming, "EXTENDS", 1_000)
     def test_leases_are_extended_meanwhile(self) -> None:
         now = ClusterTime(self.cluster)
-        for message in self.queue.consume(lease_s=10, prefetch=2):
+        for message in self.queue.consume(lease_s=10, prefetch=2, auto_ack=True):
             self.assertEqual(message.deliveries, 1)
             if message.text == "1":
                 now.let_pass_with(Operation.EXTEND, 8)
@@ -240,11 +242,12 @@ class LoopTest(ConsumerCase):
     @mock.patch.object(consuming, "EXTENDS", 1_000)
     def test_a_lost_lease_is_told(self) -> None:
         with self.assertLogs("raftnet", logging.WARNING) as told:
-            for message in self.queue.consume(lease_s=10, prefetch=2):
+            for message in self.queue.consume(lease_s=10, prefetch=2, auto_ack=True):
                 if message.text == "0":
                     continue
                 if message.deliveries == 1:
-                    self.client.nack([lease[:2] for lease in self.queue.leases()[1]])
+                    with Client([self.node.address]) as other:
+                        other.nack([lease[:2] for lease in self.queue.leases()[1]], 0)
                     self.until(lambda message=message: message.lost)
                 else:
                     self.assertEqual(
@@ -271,7 +274,7 @@ class LoopTest(ConsumerCase):
             self.node.script.clear()
 
         with mock.patch.object(self.consumer, "warn", warn):
-            for message in self.queue.consume(wait_s=0):
+            for message in self.queue.consume(wait_s=0, auto_ack=True):
                 if message.text == "1":
                     self.node.script += refusals
                     self.client.timeout_s = 0.1

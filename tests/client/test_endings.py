@@ -120,6 +120,20 @@ class SettlingTest(test_consuming.ConsumerCase):
             for message in self.client.queue("failed").inspect()[1]
         ]
 
+    def test_a_nack_without_a_delay_waits_for_the_backoff(self):
+        self.queue.configure(backoff="1m")
+        first, second, third, fourth, fifth = self.queue.lease(600, 5)
+        first.nack()
+        self.client.nack(second.receipt)
+        self.client.execute([{"nack": third}, {"nack": fourth, "delay": 0}])
+        fifth.nack(0)
+        self.now.let_pass(59)
+        self.client.kv_put("tick", "")
+        self.assertEqual(self.left(), "34")
+        self.now.let_pass(2)
+        self.client.kv_put("tick", "")
+        self.assertEqual(self.left(), "34012")
+
     def test_reject(self):
         first, second, third = self.queue.lease(60, 3)
         self.assertEqual(first.reject("no address"), Outcome.DEAD_LETTERED)
@@ -169,7 +183,7 @@ class SettlingTest(test_consuming.ConsumerCase):
 
     def test_a_loop_never_acknowledges_a_refused_reject(self):
         self.cluster.machine.state_version = 3
-        for message in self.queue.consume(wait_s=0, prefetch=1):
+        for message in self.queue.consume(wait_s=0, prefetch=1, auto_ack=True):
             if message.text == "4":
                 with contextlib.suppress(RefusedError):
                     message.reject()
@@ -178,7 +192,7 @@ class SettlingTest(test_consuming.ConsumerCase):
     def leave_a_loop(self):
         """Leave a loop at the message 1, while it has prefetched 2."""
         self.queue.configure(delivery_limit=1)
-        for message in self.queue.consume():
+        for message in self.queue.consume(auto_ack=True):
             if message.text == "1":
                 break
 
@@ -188,7 +202,7 @@ class SettlingTest(test_consuming.ConsumerCase):
 
     def test_stopping_a_loop_makes_no_dead_letters(self):
         self.queue.configure(delivery_limit=1)
-        consumer = self.queue.consume()
+        consumer = self.queue.consume(auto_ack=True)
         for message in consumer:
             if message.text == "1":
                 consumer.stop()
@@ -200,7 +214,7 @@ class SettlingTest(test_consuming.ConsumerCase):
             step,
             *self.queue.lease(60),
             self.queue.dequeue(lease_s=60),
-            *self.queue.consume(wait_s=0),
+            *self.queue.consume(wait_s=0, auto_ack=True),
         ]
         self.assertEqual([message.queue for message in messages], ["jobs"] * 5)
         self.assertEqual(pickle.loads(pickle.dumps(getattr(step, "target", step))).queue, "jobs")
@@ -214,10 +228,10 @@ class SettlingTest(test_consuming.ConsumerCase):
             raise KeyboardInterrupt
         self.assertEqual(seen, [])
         messages[0].ack()
-        messages[0].nack()
+        messages[0].nack(0)
         messages[1].nack("1m", "later")
         messages[2].reject("bad")
-        self.client.execute([{"nack": messages[3], "delay": "backoff"}])
+        self.client.execute([{"nack": messages[3]}])
         with self.assertRaises(KeyError), messages[4]:
             raise KeyError
         self.assertRegex(seen.pop()[0].reason, r"^KeyError \(.*test_endings.py:\d+\)$")

@@ -59,7 +59,7 @@ class FeaturesTest(unittest.TestCase):
         self.assertEqual((found.ready, found.behind, found.groups, found.bound), (1, 4, 1, 0))
         self.assertEqual(queue.inspect()[1][0].group, "é".encode())
         self.assertEqual(
-            [(message.text, message.group) for message in queue.consume(wait_s=0)],
+            [(message.text, message.group) for message in queue.consume(wait_s=0, auto_ack=True)],
             [(text, "é") for text in "abcd1"],
         )
 

@@ -49,6 +49,16 @@ class HandingOverCase(test_consuming.ConsumerCase):
         self.node.script.clear()
         self.client.timeout_s = 10
 
+    def assert_extended_no_more(self):
+        """Step the cluster's time by less than a lease, so that any extension would keep it."""
+
+        def has_ended():
+            self.now.let_pass(0.05)
+            self.client.kv_put("tick", "")
+            return not self.leased()
+
+        self.until(has_ended)
+
 
 class DefaultTest(HandingOverCase):
     def test_an_open_block_alone_settles_its_message(self):
@@ -66,19 +76,95 @@ class DefaultTest(HandingOverCase):
             if message.text == "1":
                 message.__enter__()
                 break
+            message.ack()
         self.assertEqual((self.leased(), self.dead()), (1, ""), "2 was prefetched, and released")
         self.now.let_pass_with(Operation.EXTEND, 8)
         message.__exit__(None, None, None)
         self.assertEqual((message.lost, self.left(), self.dead()), (False, "234", ""))
 
+    def skip(self, text, **options):
+        """Move on from this message without settling it, and return it."""
+        ways_out = "`with message:`.*auto_ack=False.*auto_ack=True"
+        with self.assertRaisesRegex(MalformedError, f"stays in the queue 'jobs'.*{ways_out}"):
+            for message in self.queue.consume(wait_s=0, **options):
+                if message.text != text:
+                    with message:
+                        pass
+        self.assertEqual(message.text, text)
+        return message
+
+    def test_moving_on_from_an_unsettled_message_is_an_error(self):
+        message = self.skip("1")
+        self.assertEqual((self.leased(), self.dead()), (1, ""), "2 was prefetched, and released")
+        with self.assertNoLogs("raftnet"):
+            fail(message)
+        self.assertEqual((self.left(), self.dead()), ("234", "1"))
+
+    def test_the_last_message_is_not_acknowledged_by_the_end_of_the_loop(self):
+        self.assertEqual(self.skip("4").ack().name, "DONE")
+
+    def test_stop_does_not_acknowledge(self):
+        loop = self.queue.consume()
+        with self.assertRaises(MalformedError):
+            for _ in loop:
+                loop.stop()
+        self.assertEqual((self.leased(), self.queue.size().messages), (1, 4))
+
+    @extending_often
+    def test_a_skipped_message_comes_back_although_the_program_refers_to_it(self):
+        message = self.skip("0", lease_s=2)
+        self.assert_extended_no_more()
+        self.assertEqual(self.dead(), message.text)
+
+    @extending_often
+    def test_a_block_that_is_entered_after_the_error_keeps_the_lease(self):
+        with mock.patch.object(consuming.HeldLeases, "extensions", lambda _: []):
+            message = self.skip("0", lease_s=10)
+            message.__enter__()
+        self.now.let_pass_with(Operation.EXTEND, 1, times=24)
+        message.__exit__(None, None, None)
+        self.assertEqual((message.lost, self.left(), self.dead()), (False, "1234", ""))
+
+    def test_a_receipt_settles_its_message_in_any_thread(self):
+        settles = iter(
+            (
+                self.client.ack,
+                self.client.nack,
+                self.client.reject,
+                lambda receipt: self.client.execute([{"ack": receipt}]),
+                lambda receipt: self.client.release(receipt, "1h"),
+            )
+        )
+        with self.assertNoLogs("raftnet"), ThreadPoolExecutor(1) as thread:
+            for message in self.queue.consume(wait_s=0):
+                thread.submit(next(settles), message.receipt).result()
+        self.assertEqual((self.left(), self.dead(), self.queue.describe().delayed), ("", "12", 1))
+
+    def test_the_receipt_of_another_message_does_not_count(self):
+        (other,) = self.queue.lease(60)
+        with self.assertRaises(MalformedError):
+            for _ in self.queue.consume(wait_s=0):
+                self.client.ack(other.receipt)
+        self.assertEqual((self.leased(), self.queue.size().messages), (1, 3))
+
+    def test_an_unanswered_ack_is_repeated_unless_that_would_drop_its_result(self):
+        for message in self.queue.consume(wait_s=0):
+            if message.text == "0":
+                self.without_an_answer(message.ack)
+            elif message.text == "1":
+                self.without_an_answer(lambda message=message: message.ack("the result"))
+            else:
+                message.ack()
+        self.assertEqual((self.left(), self.dead()), ("", "1"))
+
     def test_a_message_that_the_loop_has_acknowledged_warns(self):
-        entered, failed, nacked, acked, listed = self.queue.consume(wait_s=0)
+        entered, failed, nacked, acked, listed = self.queue.consume(wait_s=0, auto_ack=True)
         calls = {
             "1 entered its `with` block": entered.__enter__,
             "2 failed with 'ValueError: no route'": lambda: fail(failed),
-            r"3 was passed to nack\(\)": nacked.nack,
-            r"4 was passed to ack\(\)": acked.ack,
-            r"5 was passed to nack\(\)": lambda: self.client.nack([listed]),
+            "3 was passed to `nack`": nacked.nack,
+            "4 was passed to `ack`": acked.ack,
+            "5 was passed to `nack`": lambda: self.client.nack([listed]),
         }
         for event, call in calls.items():
             with self.subTest(event), self.assertLogs("raftnet", "WARNING") as told:
@@ -86,7 +172,7 @@ class DefaultTest(HandingOverCase):
                 self.assertRegex(told.output[-1], f"message {event} {FIX}")
 
     def test_a_copy_for_another_process_warns_too(self):
-        first, *_ = self.queue.consume(wait_s=0)
+        first, *_ = self.queue.consume(wait_s=0, auto_ack=True)
         with self.assertLogs("raftnet", "WARNING") as told:
             fail(pickle.loads(pickle.dumps(first)))
         self.assertRegex(told.output[-1], f"message 1 failed .* {FIX}")
@@ -99,7 +185,7 @@ class DefaultTest(HandingOverCase):
                 fail(message)
 
     def test_a_failed_message_is_not_acknowledged_if_its_nack_got_no_answer(self):
-        for message in self.queue.consume(lease_s=30, wait_s=0):
+        for message in self.queue.consume(lease_s=30, wait_s=0, auto_ack=True):
             if message.text == "0":
                 self.without_an_answer(lambda message=message: fail(message))
             elif message.text == "1":
@@ -160,16 +246,6 @@ class WithoutAutoAckTest(HandingOverCase):
         self.assertEqual((self.leased(), self.dead()), (1, ""))
         self.assertEqual(message.ack().name, "DONE")
         self.assertEqual(self.left(), "234")
-
-    def assert_extended_no_more(self):
-        """Step the cluster's time by less than a lease, so that any extension would keep it."""
-
-        def has_ended():
-            self.now.let_pass(0.05)
-            self.client.kv_put("tick", "")
-            return not self.leased()
-
-        self.until(has_ended)
 
     @extending_often
     def test_a_message_that_the_program_forgets_after_the_loop_is_retried(self):
@@ -255,6 +331,14 @@ class TasksTest(AsyncCase):
         await self.until(
             lambda: all(task.get_name() != "raftnet leases" for task in asyncio.all_tasks())
         )
+
+    async def test_a_cancellation_between_two_messages_acknowledges_nothing(self):
+        async def collect():
+            async for _ in self.queue.consume():
+                asyncio.current_task().cancel()
+
+        await asyncio.wait([asyncio.create_task(collect())])
+        await self.until(lambda: self.cluster.messages(b"default.dead") == [b"0"])
 
     async def test_a_time_limit_around_the_wait_keeps_the_count_of_unsettled_messages(self):
         messages = aiter(self.queue.consume(prefetch=2, auto_ack=False))

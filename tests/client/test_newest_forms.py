@@ -90,7 +90,7 @@ class WholeQueueTest(NewestFormsCase):
         queue = client.queue("q")
         queue.configure(delivery_limit=1)
         queue.enqueue_batch(["x"] * count)
-        client.nack([message.receipt for message in queue.lease(60, count)])
+        client.nack([message.receipt for message in queue.lease(60, count)], 0)
 
     def test_redrive_of_chosen_messages(self) -> None:
         client = self.client()

@@ -14,7 +14,6 @@ from unittest import mock
 from raftnet.client import Client, NoAnswerError, Outcome, RefusedError
 from raftnet.client.blocking import acks, runner
 from raftnet.client.calls import consuming
-from raftnet.client.consumer import Consumer
 from raftnet.client.core import session
 from raftnet.errors import ErrorCode
 from raftnet.wire import commands, queuecommands, requests
@@ -54,6 +53,11 @@ def plain(message):
 def in_block(message):
     with message:
         pass
+
+
+def auto_ack_for(job):
+    """Return the `auto_ack` that a loop with this job needs. A block works with the default."""
+    return True if job is plain else None
 
 
 class Gate:
@@ -110,7 +114,9 @@ class PipelineCase(unittest.TestCase):
 
     def at(self, text, job=plain, **options):
         """Return a loop that has just yielded this message."""
-        messages = iter(self.queue.consume(**{"wait_s": 0} | options))
+        messages = iter(
+            self.queue.consume(**{"wait_s": 0, "auto_ack": auto_ack_for(job)} | options)
+        )
         self.addCleanup(messages.close)
         while (message := next(messages)).text != text:
             job(message)
@@ -119,7 +125,9 @@ class PipelineCase(unittest.TestCase):
 
 class PipelineTest(PipelineCase):
     def test_the_last_ack_of_a_batch_travels_with_the_next_lease(self):
-        self.assertEqual("".join(each.text for each in self.queue.consume(wait_s=0)), TEXTS)
+        self.assertEqual(
+            "".join(each.text for each in self.queue.consume(wait_s=0, auto_ack=True)), TEXTS
+        )
         self.assertEqual(
             " ".join(sent(self.cluster)),
             "lease ack+lease ack ack+lease ack ack ack ack+lease ack ack ack+lease",
@@ -137,7 +145,12 @@ class PipelineTest(PipelineCase):
                 self.assertEqual((previous.settled, leased(self.cluster)), (True, 4))
                 self.gate.open()
                 self.until(lambda: leased(self.cluster) == 1)  # without the loop's help
-                self.assertEqual([each.text for each in messages], list("789"))
+                for text in "789":
+                    job(message)
+                    message = next(messages)
+                    self.assertEqual(message.text, text)
+                job(message)
+                self.assertEqual(list(messages), [])
                 self.queue.enqueue_batch(list(TEXTS))
 
     def test_the_end_of_a_block_sends_the_ack_before_the_next_turn(self):
@@ -189,7 +202,7 @@ class PipelineTest(PipelineCase):
         for job in plain, in_block:
             with self.subTest(job.__name__), self.assertLogs("raftnet") as told:
                 messages, before = [], sent(self.cluster).count("lease")
-                for message in self.queue.consume(wait_s=0):
+                for message in self.queue.consume(wait_s=0, auto_ack=auto_ack_for(job)):
                     messages.append(message)
                     if message.text in "46":
                         self.make_stale(message)
@@ -205,7 +218,7 @@ class PipelineTest(PipelineCase):
 
     def test_an_ack_by_receipt_causes_no_warning(self):
         with self.assertNoLogs("raftnet"):
-            for message in self.queue.consume(wait_s=0):
+            for message in self.queue.consume(wait_s=0, auto_ack=True):
                 self.client.ack(message.receipt)
 
     def test_acks_are_sent_again_in_their_session_during_a_long_job(self):
@@ -227,7 +240,9 @@ class PipelineTest(PipelineCase):
         self.node.script += [None, None, fakenode.DROP_AFTER, None, None, fakenode.DROP_AFTER]
         self.other.close()
         with self.assertNoLogs("raftnet"):
-            found = [(each.text, each.deliveries) for each in self.queue.consume(wait_s=0)]
+            found = [
+                (each.text, each.deliveries) for each in self.queue.consume(wait_s=0, auto_ack=True)
+            ]
         self.assertEqual(found, [(text, 1) for text in TEXTS])
         self.assert_left("")
 
@@ -286,7 +301,10 @@ class PipelineTest(PipelineCase):
     def test_groups_and_max_leased_let_the_lease_follow_the_ack(self):
         self.queue.configure(max_leased=1)
         self.queue.enqueue_batch(list("abc"), group="g")
-        self.assertEqual("".join(each.text for each in self.queue.consume(wait_s=0)), TEXTS + "abc")
+        self.assertEqual(
+            "".join(each.text for each in self.queue.consume(wait_s=0, auto_ack=True)),
+            TEXTS + "abc",
+        )
         self.assertEqual(set(sent(self.cluster)[1:]), {"ack+lease"})
 
 
@@ -308,7 +326,7 @@ class LeavingTest(PipelineCase):
         self.enterContext(self.assertNoLogs("raftnet"))
 
     def test_closing_the_generator(self):  # as break, return and exceptions do
-        with contextlib.closing(self.loop(self.queue.consume())) as messages:
+        with contextlib.closing(self.loop(self.queue.consume(auto_ack=True))) as messages:
             while next(messages).text != "4":
                 pass
         self.client.close()
@@ -322,7 +340,7 @@ class LeavingTest(PipelineCase):
         self.assert_left("56789")
 
     def test_stop(self):
-        consumer = self.queue.consume()
+        consumer = self.queue.consume(auto_ack=True)
         for message in self.loop(consumer):
             if message.text == "4":
                 consumer.stop()
@@ -330,7 +348,7 @@ class LeavingTest(PipelineCase):
         self.assert_left("56789")
 
     def test_closing_the_client(self):
-        messages = self.loop(self.queue.consume())
+        messages = self.loop(self.queue.consume(auto_ack=True))
         while next(messages).text != "4":
             pass
         with mock.patch("raftnet.client.client.CLOSE_S", 0):  # that limit is for sessions
@@ -340,17 +358,6 @@ class LeavingTest(PipelineCase):
 
 
 class BlockingTest(PipelineCase):
-    def test_a_consumer_with_its_own_ending_uses_it(self):
-        ended = []
-
-        def ending(message):
-            ended.append(message.text)
-            return consuming.leases.ack(message)
-
-        list(Consumer(self.client, self.queue._name, 30, 10, 0, None, None, ending))
-        self.assertEqual("".join(ended), TEXTS)
-        self.assert_left("")
-
     def test_leaving_waits_by_itself(self):
         messages, _ = self.at("3")
         self.gate.close()
@@ -379,7 +386,7 @@ class BlockingTest(PipelineCase):
 
     def test_the_messages_of_a_stream_are_enqueued_before_their_source_is_acknowledged(self):
         def copies():
-            for done, message in enumerate(self.queue.consume(wait_s=0)):
+            for done, message in enumerate(self.queue.consume(wait_s=0, auto_ack=True)):
                 self.assertEqual(len(self.cluster.messages(b"copies")), done)
                 yield message.data
 
@@ -428,7 +435,7 @@ class TasksTest(AsyncCase):
 
     async def test_a_task_that_is_cancelled_during_the_combined_request(self):
         async def work():
-            async for message in self.queue.consume():
+            async for message in self.queue.consume(auto_ack=True):
                 if message.text == "6":
                     await self.queue.size()
                     self.gate.close()
@@ -447,7 +454,7 @@ class TasksTest(AsyncCase):
         self.assertEqual({each.deliveries for each in await self.queue.lease(60, 3)}, {1})
 
     async def test_acks_leave_although_the_next_job_blocks_the_event_loop(self):
-        async for message in self.queue.consume():
+        async for message in self.queue.consume(auto_ack=True):
             if message.text == "3":
                 self.gate.close()
             elif message.text == "6":

@@ -110,7 +110,7 @@ class ResultsTest(unittest.TestCase):
         )
         check(behind, 0, "", "it waits for earlier messages of its group")
         for number in range(1, 18):  # more than a history keeps
-            self.queue.lease(60)[0].nack(reason=f"{number:200}")
+            self.queue.lease(60)[0].nack(0, reason=f"{number:200}")
         check(job, 17, f"{17:200}", "attempt 17 failed with ' +17', and attempt 18 is ready")
         (message,) = self.queue.lease(60)
         check(job, 18, f"{17:200}", "attempt 17 failed .*, and attempt 18 is running")

@@ -128,7 +128,7 @@ class ForkTest(SharingTest):
             return True
 
         self.queue.enqueue_batch(["second", "third"])
-        messages = iter(self.queue.consume(wait_s=0))
+        messages = iter(self.queue.consume(wait_s=0, auto_ack=True))
         next(messages)
         next(messages)  # the third message is prefetched now
         self.assert_ends_well(self.child(continue_loop))

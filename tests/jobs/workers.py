@@ -42,7 +42,7 @@ def consume(client, name):
         try:
             client.execute([{"ack": messages}, {"enqueue": f"{name}-results", "json": results}])
         except StateRefusedError:  # the lease has expired
-            client.nack(messages)
+            client.nack(messages, 0)
 
 
 if __name__ == "__main__":

@@ -126,7 +126,7 @@ class QueuesRun:
         def change() -> None:
             for _ in range(times):
                 (message,) = queue.lease(60)
-                client.nack(message.receipt)
+                client.nack(message.receipt, 0)
                 (message,) = queue.lease(60)
                 client.ack(message.receipt)
                 queue.enqueue(MESSAGE)

@@ -187,7 +187,9 @@ class ClientTest(TokenCase):
         for call in (jobs.describe, jobs.inspect, jobs.leases, jobs.redrive, jobs.purge):
             call()
         jobs.enqueue(large)
-        self.assertEqual([message.data for message in jobs.consume(wait_s=0)], [large])
+        self.assertEqual(
+            [message.data for message in jobs.consume(wait_s=0, auto_ack=True)], [large]
+        )
         with client.lock(self.name), client.watch(self.name) as events:
             self.assertEqual(next(events).type, "put")
             self.assertIsNone(client.kv_time_left_ms(self.name, client.kv_get(self.name)))
@@ -249,7 +251,7 @@ class ClientTest(TokenCase):
         self.enterContext(self.assertLogs("raftnet"))
         client = self.client()
         client.queue(self.name).enqueue("a")
-        loop = iter(client.queue(self.name).consume(lease_s=0.3))
+        loop = iter(client.queue(self.name).consume(lease_s=0.3, auto_ack=True))
         with (
             self.assertLogs("raftnet") as logged,
             self.assertRaisesRegex(LockError, "revoked"),

@@ -193,7 +193,9 @@ class TokensInUseTest(unittest.TestCase):
                     )
                 elif message.text == "two":
                     message.extend()
-                    message.nack()
+                    message.nack(0)
+                else:
+                    message.ack()
         self.assertEqual(client.queues(), [("shop.jobs", 0), ("shop.jobs.dead", 1)])
         self.assertEqual([key for key, *_ in client.kv_list()], [b"shop.done"])
         client.queue("shop.jobs.dead").redrive()

@@ -157,7 +157,7 @@ async def async_client(user, shared):
 def consume(user, shared):
     """The quick jobs of each step are acknowledged in the background."""
     queue = shared.queue(new_name(user.shard))
-    with contextlib.closing(iter(queue.consume(LEASE_S, prefetch=3))) as messages:
+    with contextlib.closing(iter(queue.consume(LEASE_S, prefetch=3, auto_ack=True))) as messages:
         for _ in user.steps():
             texts = [uuid.uuid4().hex for _ in range(3)]
             queue.enqueue_batch(texts)
@@ -169,7 +169,7 @@ def consume(user, shared):
 
 async def async_consume(user, shared):
     queue = shared.queue(new_name(user.shard))
-    messages = aiter(queue.consume(LEASE_S, prefetch=3))
+    messages = aiter(queue.consume(LEASE_S, prefetch=3, auto_ack=True))
     async for _ in user.async_steps():
         texts = [uuid.uuid4().hex for _ in range(3)]
         await queue.enqueue_batch(texts)

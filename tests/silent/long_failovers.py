@@ -77,7 +77,7 @@ class Consumer(LoadThread):
 
     def work(self):
         with Client(self._endpoint) as client:
-            for message in client.queue(self.name).consume(lease_s=TTL_S):
+            for message in client.queue(self.name).consume(lease_s=TTL_S, auto_ack=True):
                 run_job(message)
                 if self._stop_event.is_set():
                     return
@@ -89,7 +89,7 @@ class AsyncConsumer(Consumer):
 
     async def _consume(self):
         async with AsyncClient(self._endpoint) as client:
-            async for message in client.queue(self.name).consume(lease_s=TTL_S):
+            async for message in client.queue(self.name).consume(lease_s=TTL_S, auto_ack=True):
                 await asyncio.sleep(float(message.text))
                 if self._stop_event.is_set():
                     return

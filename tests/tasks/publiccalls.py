@@ -82,7 +82,7 @@ class Scene:
 def _consume_with_endings(scene):
     scene.dead_letters()
     scene.queue.enqueue_many(["third", "fourth"])
-    for message in scene.queue.consume(wait_s=0.01):
+    for message in scene.queue.consume(wait_s=0.01, auto_ack=True):
         yield message.text
         if message.text == "first":
             message.reject("no")
@@ -97,20 +97,20 @@ def _consume_with_endings(scene):
 def _consume_groups(scene):
     scene.empty.enqueue_many(["a1", "a2", "a3"], group="a")
     scene.empty.enqueue_many(["b1", "b2"], group="b")
-    return [message.text for message in scene.empty.consume(prefetch=1, wait_s=0)]
+    return [message.text for message in scene.empty.consume(prefetch=1, wait_s=0, auto_ack=True)]
 
 
 def _leave_the_loop(scene):
     """The message of the last turn goes back, and so does a prefetched one."""
     scene.queue.enqueue("third")
-    for message in scene.queue.consume():
+    for message in scene.queue.consume(auto_ack=True):
         yield message.text
         if message.text == "second":
             break
 
 
 def _stop_the_loop(scene):
-    consumer = scene.queue.consume()
+    consumer = scene.queue.consume(auto_ack=True)
     for message in consumer:
         consumer.stop()
         yield message.text
@@ -174,7 +174,8 @@ AS_ON_A_NODE = {
     "Queue.lease": lambda s: s.queue.lease(600, 5, wait_s="2h", consumer="me"),
     "Queue.lease, batches": lambda s: s.queue.lease(600, 5, wait_s=60, batch_groups=True),
     "Queue.lease_pieces": lambda s: s.queue.lease_pieces(600, wait_s=60),
-    "Queue.consume": lambda s: [message.text for message in s.queue.consume(wait_s=0)],
+    "Queue.consume": lambda s: [each.text for each in s.queue.consume(wait_s=0, auto_ack=True)],
+    "Queue.consume, not settled": lambda s: list(s.queue.consume(wait_s=0)),
     "Queue.consume, empty": lambda s: list(s.empty.consume(wait_s=0.01)),
     "Queue.consume, endings": _consume_with_endings,
     "Queue.consume, groups": _consume_groups,
@@ -262,7 +263,7 @@ AS_ON_A_NODE = {
     "KeyMapping.pairs": lambda s: dict(s.client.kv.pairs())[s.key],
     "KeyMapping.clear": lambda s: (s.client.kv.clear(), len(s.client.kv)),
     "LeasedMessage.ack": lambda s: (s.message.ack(), s.message.ack()),
-    "LeasedMessage.nack": lambda s: s.message.nack(reason="again"),
+    "LeasedMessage.nack": lambda s: s.message.nack(0, "again"),
     "LeasedMessage.reject": lambda s: s.dead_letters().size(),
     "LeasedMessage.extend": lambda s: s.message.extend(),
     "LeasedMessage.json": lambda s: s.message.json(),

@@ -80,7 +80,7 @@ class EndingsCase(PoolCase):
         if cause == "cancel":
             self.queue.cancel(ids, running=True)
         elif cause == "lost lease":
-            self.client.nack([(each.id, each.delivery) for each in self.queue.leases()[1]])
+            self.client.nack([(each.id, each.delivery) for each in self.queue.leases()[1]], 0)
             self.until(
                 lambda: (
                     sum(each["outcome"] == "lease expired" for each in self.logged()) == len(ids)

@@ -227,7 +227,8 @@ class GatherTimeoutTest(FaultCase):
             was_killed = self.run_until_killed(at)
             self.client.nack(
                 [(each.id, each.delivery) for each in self.messages() if each.state == "leased"]
-                or ["1:0"]
+                or ["1:0"],
+                delay_s=0,
             )  # or it counts as running
             self.cluster.run("2h")
             self.assertEqual(

@@ -6,7 +6,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
-from raftnet.client import AsyncClient, Client, JobError, LockError, RaftnetError
+from raftnet.client import AsyncClient, Client, JobError, LockError, MalformedError, RaftnetError
 from tests.tasks.offline import LeftTheProcess, no_connections
 from tests.tasks.test_app import AppCase
 
@@ -18,7 +18,7 @@ class OfflineCase(AppCase):
         self.queue = self.client.queue("audit")
 
     def consume_texts(self, **options):
-        return [message.text for message in self.queue.consume(**options)]
+        return [message.text for message in self.queue.consume(**{"auto_ack": True} | options)]
 
 
 class WaitTest(OfflineCase):
@@ -68,9 +68,25 @@ class ConsumeTest(OfflineCase):
     def test_a_loop_without_an_end_is_refused_after_the_last_message(self):
         self.queue.enqueue_many(["a", "b"])
         with self.assertRaisesRegex(RaftnetError, "'audit' has no ready message.*pass wait_s"):
-            for message in self.queue.consume():
+            for message in self.queue.consume(auto_ack=True):
                 self.seen.append(message.text)
         self.assertEqual((self.seen, self.messages("audit")), (["a", "b"], []))
+
+    def test_moving_on_from_an_unsettled_message_is_an_error(self):
+        self.queue.enqueue_many(["a", "b"])
+        with self.assertRaisesRegex(MalformedError, "moved on before message"):
+            for message in self.queue.consume(wait_s=0):
+                self.seen.append(message)
+        self.cluster.run("31s")
+        self.assertEqual(self.consume_texts(wait_s=0), ["a", "b"])
+
+    def test_a_nack_without_a_delay_waits_for_the_backoff(self):
+        self.queue.configure(backoff=10)
+        self.queue.enqueue("later")
+        self.queue.lease(60)[0].nack()
+        self.assertEqual(self.consume_texts(wait_s=0), [])
+        self.cluster.run(10)
+        self.assertEqual(self.consume_texts(wait_s=0), ["later"])
 
     def assert_due_in_10_s(self):
         self.assertEqual(self.consume_texts(wait_s=9), [])
@@ -125,7 +141,7 @@ class ConsumeTest(OfflineCase):
 class RenewalTest(OfflineCase):
     def test_a_loop_keeps_its_leases_while_virtual_time_passes(self):
         self.queue.enqueue_many(["a", "b", "c"])
-        for message in self.queue.consume(wait_s=0):
+        for message in self.queue.consume(wait_s=0, auto_ack=True):
             self.cluster.run("2d")
             self.assertEqual((message.deliveries, message.lost), (1, False))
             self.seen.append(message.text)

@@ -240,7 +240,7 @@ class Reports(AppCase):
     def test_a_late_write_does_not_replace_that_of_a_later_run(self):
         job = self.start(lambda: report(2))
         (earlier,) = self.client.queue("shop").lease(60)
-        earlier.nack()
+        earlier.nack(0)
         self.cluster.run()
         reporting.write([reporting.Report(earlier, b"1")])
         self.assertEqual(job.progress().value, 2)

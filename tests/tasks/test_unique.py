@@ -24,7 +24,7 @@ class UniqueTest(AppCase):
         queue, task = self.client.queue("shop"), self.note.using(unique="a")
         for change in (
             lambda job: queue.lease(60),
-            lambda job: queue.lease(60)[0].nack(),
+            lambda job: queue.lease(60)[0].nack(0),
             lambda job: job.cancel(),
         ):
             change(first := task.enqueue())

@@ -177,7 +177,7 @@ class AlertsTest(unittest.TestCase):
             queue.configure(delivery_limit=1)
             queue.enqueue("poison")
             (message,) = queue.lease(60)
-            message.nack()
+            message.nack(0)
 
             def scrape():
                 text = whole.ask("metrics")[1]

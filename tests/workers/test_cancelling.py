@@ -129,7 +129,7 @@ class Functions(StopCase):
         job = self.queue.submit("pid")
         (message,) = self.queue.lease(30)
         self.assertTrue(job.cancel(running=True))
-        message.nack()
+        message.nack(0)
         self.start(burst=True).ended.result(LIMIT_S)
         self.assertEqual((job.outcome(0), self.logged()), (CANCELLED, []))
 

@@ -40,7 +40,7 @@ class Children(BrokerCase):
         self.assert_woken()
 
     def test_a_stale_receipt_of_another_child(self):
-        self.client.nack(self.messages()[0].receipt)
+        self.client.nack(self.messages()[0].receipt, 0)
         self.assertEqual(self.finish(3, RESULT), [Outcome.STALE, Outcome.DONE, Outcome.DONE])
         self.assert_woken()
 

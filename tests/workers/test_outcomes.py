@@ -27,7 +27,7 @@ class Endings(PoolCase):
     def test_each_ending_and_its_line(self):
         self.queue.configure(delivery_limit=3, backoff=1)
         self.queue.enqueue("fail")
-        self.queue.lease(60)[0].nack()
+        self.queue.lease(60)[0].nack(0)
         self.burst(
             "nothing",
             "reject",

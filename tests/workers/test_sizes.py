@@ -75,7 +75,7 @@ class SizesTest(unittest.TestCase):
                 self.done("enqueue", queue, "one", "two")
                 receipt, _, message = self.done("dequeue", queue, "--lease=60").partition(b"\t")
                 self.assertEqual(message, b"one\n")
-                self.done("nack", receipt.decode())
+                self.done("nack", "--delay", "0", receipt.decode())
                 self.done("configure", queue, "--ttl", "3600", "--dead-letter", "no " + "x" * 100)
                 settings = json.loads(self.done("--json", "describe", queue))["settings"]
                 self.assertEqual(settings["dead_letter"], "no " + "x" * 100)
@@ -141,7 +141,7 @@ class SizesTest(unittest.TestCase):
             self.assertEqual([message.data for message in queue.peek(len(bodies))], bodies)
             leased = queue.lease(60, len(bodies))
             self.assertEqual([message.data for message in leased], bodies)
-            self.client.nack([message.receipt for message in leased])
+            self.client.nack([message.receipt for message in leased], 0)
             self.assertEqual([message.data for message in queue.dequeue_many(len(bodies))], bodies)
         for body in bodies:
             self.client.kv_put("sizes", body)

@@ -159,7 +159,10 @@ class Pool(TransientErrors, PoolCase):
 
 class BlockingLoop(TransientErrors, PoolCase):
     def consume(self, client, waits):
-        self.got, loop = [], client.queue("jobs").consume(prefetch=1, wait_s=None if waits else 0)
+        self.got, loop = (
+            [],
+            client.queue("jobs").consume(prefetch=1, wait_s=None if waits else 0, auto_ack=True),
+        )
         return self.threads.submit(self.got.extend, (each for each in loop)), loop.stop
 
     def done(self):
@@ -169,7 +172,10 @@ class BlockingLoop(TransientErrors, PoolCase):
 class AsyncLoop(BlockingLoop):
     def consume(self, client, waits):
         client = AsyncClient(client.servers, client.timeout_s)
-        self.got, loop = [], client.queue("jobs").consume(prefetch=1, wait_s=None if waits else 0)
+        self.got, loop = (
+            [],
+            client.queue("jobs").consume(prefetch=1, wait_s=None if waits else 0, auto_ack=True),
+        )
 
         async def run():
             async with client:

@@ -82,7 +82,8 @@ def work_tasks() -> None:
 def consume() -> None:
     """Run one blocking consumer."""
     for message in _queue("Client").consume():
-        handle(message)
+        with message:
+            handle(message)
 
 
 def consume_async() -> None:
@@ -90,7 +91,8 @@ def consume_async() -> None:
 
     async def loop() -> None:
         async for message in _queue("AsyncClient").consume():
-            handle(message)
+            async with message:
+                handle(message)
 
     asyncio.run(loop())
 

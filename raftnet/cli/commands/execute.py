@@ -34,9 +34,9 @@ operations, with their optional fields:
   {"dequeue": QUEUE}                 "count"
   {"lease": QUEUE, "seconds": S}     "count", "consumer"
   {"ack": RECEIPT}                   "result" (any JSON; one receipt only)
-  {"nack": RECEIPT}                  "delay": S or "backoff",
+  {"nack": RECEIPT}                  "delay": S or "backoff" (the default),
                                      "reason" (truncated to 255 bytes)
-  {"release": RECEIPT}               "delay" (a nack that uses no attempt)
+  {"release": RECEIPT}               "delay" (default 0; uses no attempt)
   {"reject": RECEIPT}                "reason"
   {"extend": RECEIPT, "seconds": S}
   {"put": KEY, "value": TEXT}        "ttl"

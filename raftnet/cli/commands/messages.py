@@ -258,22 +258,20 @@ def ack(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 @COMMANDS.add(
     "nack", (Section.MESSAGES, 4, "return leased messages to the queue for a retry"),
     "Return leased messages to their queue, so that they are redelivered. By default, a message "
-    "returns to its original position immediately. A message that has reached the queue's "
-    "delivery-limit moves to the dead-letter queue instead. Exits with status 1 if a receipt is "
-    "stale, for example because its lease has expired.",
-    one_of(argument("--delay", metavar="TIME", type=kinds.delay, default=0.0,
-                    help="return the messages to the end of the queue after this delay (default: "
-                    "0, which returns them to their original position immediately)"),
-           argument("--backoff", action="store_true", help="return the messages to the end of the "
-                    "queue after the queue's backoff delay, which doubles with each delivery; "
-                    "cannot be combined with --delay")),
+    "waits for the queue's backoff, which doubles with each delivery. A message that has reached "
+    "the queue's delivery-limit moves to the dead-letter queue instead. Exits with status 1 if a "
+    "receipt is stale, for example because its lease has expired.",
+    one_of(argument("--delay", metavar="TIME", type=kinds.delay,
+                    help="return the messages to the end of the queue after this delay, or with 0 "
+                    "to their original position immediately (default: the queue's backoff)"),
+           argument("--backoff", action="store_true", help="wait for the queue's backoff, which is "
+                    "the default; cannot be combined with --delay")),
     _REASON, _RECEIPTS, resume_option(),
-    examples=("nack 3:1", "nack --backoff --reason 'connection refused' 3:1"))
+    examples=("nack 3:1", "nack --delay 5m --reason 'connection refused' 3:1"))
 def nack(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """The messages are to be delivered again."""
     check_receipt_count(len(arguments.receipt))
-    delay = None if arguments.backoff else arguments.delay
-    outcomes = client.nack(arguments.receipt, delay, arguments.reason)
+    outcomes = client.nack(arguments.receipt, arguments.delay, arguments.reason)
     return _tell(arguments, outcomes, "returned", output)
 
 

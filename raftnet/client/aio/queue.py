@@ -138,23 +138,23 @@ class AsyncQueue:
         wait_s: Time | None = None,
         consumer: str | None = None,
         *,
-        auto_ack: bool = True,
+        auto_ack: bool | None = None,
     ) -> AsyncConsumer:
-        """Return the queue's messages for an `async for` loop, which leases and acknowledges them:
+        """Return the queue's messages for an `async for` loop, which leases them:
 
             async for message in queue.consume():
-                await work(message.text)
+                async with message:
+                    await work(message.text)
 
-        A message is acknowledged when the loop asks for the next one, unless you have settled it
-        with its own ack, nack or reject. If `break`, `return`, an exception or a cancellation ends
-        the loop, the current message returns to the queue, and no reason is recorded.
+        The block acknowledges the message at its end. After an exception, it nacks the message with
+        the queue's backoff and lets the exception propagate. After a cancellation or Ctrl-C there
+        is no backoff. If the exception was caused by the nodes' full memory, the message is
+        released instead. To stay in the loop, raise raftnet.client.Retry for a retry, or
+        raftnet.client.Reject for a dead letter. Or call the message's own ack, nack or reject.
 
-        To record the exception, put `async with message:` inside the loop. The block acknowledges
-        the message at its end. After an exception, it nacks the message with the queue's backoff
-        and lets the exception propagate. After a cancellation or Ctrl-C there is no backoff. If the
-        exception was caused by the nodes' full memory, the message is released instead. To stay in
-        the loop, raise raftnet.client.Retry for a retry, or raftnet.client.Reject for a dead
-        letter. The loop never settles a message whose block is open.
+        Moving on from a message that is neither settled nor inside its block raises MalformedError,
+        and the message stays in the queue. If `break`, `return`, an exception or a cancellation
+        ends the loop, such a message returns to the queue, and no reason is recorded.
 
         If a message took less than 0.1 s, its acknowledgement is sent without waiting for the
         reply. The task's next client call waits for that reply, and so does closing the client. If
@@ -166,9 +166,9 @@ class AsyncQueue:
             get their share.
         `wait_s`: end the loop if no message arrives for this long (default: never).
         `consumer`: the name under which the leases are listed (default: this host and process).
-        `auto_ack`: pass False to hand messages to other tasks. The loop then acknowledges nothing,
-            and waits while `prefetch` messages are unsettled. Their leases are extended until they
-            are settled, even after the loop has ended.
+        `auto_ack`: pass False to settle messages later, in other tasks or in batches. The loop then
+            waits while `prefetch` messages are unsettled. Their leases are extended until they are
+            settled, even after the loop has ended. With True, moving on acknowledges the message.
 
         To end the loop from elsewhere, call `stop()` on the returned object. Once a node has
         answered, the loop continues through any outage, and logs it to the logger `raftnet`.

@@ -1,10 +1,11 @@
 """The requests of a consume() loop over the messages of a queue.
 
 A message's *turn* lasts from when the loop yields it until the program asks for the next message.
-By default a message is acknowledged at the end of its turn, unless its `with` block is open or the
-program gives it back. With `auto_ack` off the program settles every message, and the loop waits
-while `prefetch` of them are unsettled. The client extends the leases in `held`, and calls `leave`
-when the loop ends, however that happens: a closed generator cannot send anything.
+The program *skips* a message if, by then, it has neither tried to settle the message nor is inside
+its `with` block. By default that is an error. With `auto_ack=True` the loop acknowledges a skipped
+message. With `auto_ack=False` the program may settle it later, and the loop waits while `prefetch`
+messages are unsettled. The client extends the leases in `held`, and calls `leave` when the loop
+ends, however that happens: a closed generator cannot send anything.
 
 The loop does not wait for the acknowledgement of a quick job (acks.py), whether the next turn or
 the end of its `with` block sends it. It does wait if the lease is old enough to be in doubt, so
@@ -27,7 +28,7 @@ from raftnet.client.calls.acks import AckPipeline, Confirm
 from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.calls.retrying import RetryRule, is_transient
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Command, Items, Operation, Request, Steps
+from raftnet.client.calls.steps import Command, Items, Request, Steps
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.renewals import retry_pause_s
@@ -41,7 +42,6 @@ from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.times import Time
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError
 from raftnet.wire.queuecommands import encode_describe
-from raftnet.wire.queueresults import Outcome
 
 EXTENDS = 3  # how often a lease is extended within its time
 FULL_WAIT_S = 0.1  # how often a loop that holds `prefetch` messages checks for a stop
@@ -52,11 +52,7 @@ type LoopSteps[Result] = Generator[Request | Confirm | Items, Any, Result]
 
 class ConsumeLoop:
     """One consume() loop. It ends when `stopped()` is true, or when no message arrives for
-    `wait_s`. `say` receives a line about each long delay and each lost lease.
-
-    `ending` returns the operation that settles a processed message. The default is a plain
-    acknowledgement, which can go through the AckPipeline `_acks` without waiting for its reply.
-    """
+    `wait_s`. `say` receives a line about each long delay and each lost lease."""
 
     def __init__(
         self,
@@ -68,13 +64,12 @@ class ConsumeLoop:
         consumer: str | None,
         stopped: Callable[[], bool],
         say: Callable[[str], None],
-        auto_ack: bool = True,
-        ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack,
+        auto_ack: bool | None,
     ):
         lease_ms = bounded_milliseconds(lease_s, "lease_s", "lease_ms_max")
         bounded_count(prefetch, "dequeue_count_max", "prefetch")
         short_text(consumer or "", "consumer")
-        if not isinstance(auto_ack, bool):
+        if auto_ack is not None and not isinstance(auto_ack, bool):
             raise MalformedError(f"auto_ack must be True or False, not {auto_ack!r}")
         self.held = HeldLeases(lease_ms / 1000, say)
         self.lease_s = lease_ms / 1000
@@ -89,7 +84,6 @@ class ConsumeLoop:
         self._stopped = stopped
         self._say = say
         self._auto_ack = auto_ack
-        self._ending = ending
         self._retries = RetryRule(caller.client_state.routes, say)
         self._has_reached_cluster = False  # whether any node has answered this loop
         self._has_warned = False  # whether the warning about a full prefetch was given
@@ -118,10 +112,10 @@ class ConsumeLoop:
         self._acks = acks
         acks.own()  # tell the pipeline that this thread or task runs the loop
         while True:
-            if self._auto_ack:
-                room = self._prefetch
-            else:
+            if self._auto_ack is False:
                 room = yield from self._wait_for_room()
+            else:
+                room = self._prefetch
             if self._stopped():
                 break
             messages = yield from self._lease(min(batch_size, room))
@@ -148,39 +142,36 @@ class ConsumeLoop:
         return self.held.leave()
 
     def _turn(self, message: LeasedMessage) -> LoopSteps[None]:
-        """Yield one message to the program. Afterwards acknowledge it, unless the program has
-        settled it or is responsible for settling it."""
+        """Yield one message to the program. Afterwards acknowledge it, if `claim` says so."""
         message._yielded = True
-        if not self._auto_ack:  # the program settles it, perhaps by its receipt alone
+        # The program may settle the message by its receipt alone.
+        self._caller.client_state.handed_over[message.id, message.delivery] = message
+        if self._auto_ack is False:
             message._handed_over = True  # `leave` does not give such a message back
-            self._caller.client_state.handed_over[message.id, message.delivery] = message
         else:
             self._current = message
             message._ack_in_loop = self._ack_after_block  # called at the end of its `with` block
             self._quick_until = clock() + QUICK_S
-            # The client sets this flag if the program settles a message by its bare receipt.
-            self._caller.used_receipt = False
         yield Items([message])
         self._end_turn()
         # The program may have continued the loop from another thread or task. Tell the pipeline
         # which one runs the loop now.
         self._acks.own()
+        if message.settled:
+            return
+        if self._auto_ack is None:
+            _check_not_skipped(message)
         if not self.claim(message):  # the loop is not the one to acknowledge this message
             return
-        if self._ending is leases.ack and self._acks.is_usable():
-            self._acks.add(message, self._program_may_have_settled(message))
+        if self._acks.is_usable():
+            self._acks.add(message, maybe_settled=bool(message._settled_by))
             return
-        yield from self._retrying(lambda: self._ending(message))
+        yield from self._retrying(lambda: leases.ack(message))
         # If the loop was stopped before the reply came, the message may be settled all the same.
         # So stop holding it in any case, or `leave` would give it back.
         self.held.drop(message)
-        if message.lost and not self._program_may_have_settled(message):
+        if message.lost and not message._settled_by:
             self.held.report_lost(message)
-
-    def _program_may_have_settled(self, message: LeasedMessage) -> bool:
-        """Return whether the program may have settled the message itself, by a receipt or through
-        the message object. A stale receipt then does not mean that the lease was lost."""
-        return self._caller.used_receipt or bool(message._settled_by)
 
     def _end_turn(self) -> None:
         """Detach the current message from this loop, because its turn is over. If its `with` block
@@ -206,7 +197,7 @@ class ConsumeLoop:
         if not self._may_skip_ack_wait():
             return False
         # If the program has settled the message, the pipeline must not report a lost lease.
-        self._acks.add(message, self._program_may_have_settled(message))
+        self._acks.add(message, maybe_settled=bool(message._settled_by))
         self._acks.post()
         return True
 
@@ -216,18 +207,21 @@ class ConsumeLoop:
             yield from self._retrying(Confirm)
 
     def claim(self, message: LeasedMessage) -> bool:
-        """Return whether the loop has to acknowledge a message whose turn is over. If so, mark it
-        as acknowledged by the loop. The program keeps a message whose `with` block is open, or that
-        it is giving back."""
-        if message.settled or not self._auto_ack:
+        """Return whether the loop has to acknowledge a message whose turn is over.
+
+        The loop repeats the program's own plain acknowledgement, if that has not succeeded. Only
+        with `auto_ack=True` does it acknowledge a skipped message, which it then marks.
+        """
+        if message.settled or self._auto_ack is False:
+            return False
+        if message._settled_by:  # the program's call, such as "nack", has not succeeded yet
+            return message._settled_by == "ack" and not message._in_block
+        if not self._auto_ack:
             return False
         # Another thread may be entering the `with` block right now. It sets `_in_block` and then
         # reads `_auto_acked`. This does the reverse, so at least one of the two sees the other.
         message._auto_acked = True
-        # `_settled_by` is the method that the program has called, such as "nack", or is empty. The
-        # message is not settled, so that call has not succeeded yet. If it was "ack", the loop
-        # repeats it.
-        if message._in_block or message._settled_by not in ("", "ack"):
+        if message._in_block or message._settled_by:
             message._auto_acked = False
         return message._auto_acked
 
@@ -345,3 +339,17 @@ class ConsumeLoop:
                 yield Items([None])
                 if self._stopped():
                     return None
+
+
+def _check_not_skipped(message: LeasedMessage) -> None:
+    """Raise MalformedError if the program has skipped this message, whose turn is over."""
+    # Another thread may be leaving the block. It settles the message first, so read in this order.
+    if message._in_block or message._settled_by or message.settled:
+        return
+    message._is_skipped = True
+    raise MalformedError(
+        f"the consume() loop moved on before message {message.id} was settled, so the message "
+        f"stays in the queue {message.queue!r}: process it inside `with message:`, or pass "
+        "auto_ack=False to settle it later (threads, tasks, batches), or auto_ack=True to "
+        "acknowledge each message when the loop moves on"
+    )

@@ -217,7 +217,7 @@ def encode_ack_with(receipts: Receipts, result: object) -> bytes:
     return jobs.encode_ack_with(found[0], check_size(bytes(result)) if is_raw else as_json(result))
 
 
-def _nack(receipts, delay=0, reason="") -> tuple[bytes, Reader]:
+def _nack(receipts, delay="backoff", reason="") -> tuple[bytes, Reader]:
     delay_ms = None if delay == "backoff" else bounded_milliseconds(delay, "delay", "delay_ms_max")
     return _by_receipts(queuecommands.encode_nack, receipts, delay_ms, reason_text(reason))
 

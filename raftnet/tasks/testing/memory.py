@@ -121,7 +121,7 @@ class MemoryClient(OfflineClient):
         of consume() loops last meanwhile, as their threads renew them on a real cluster."""
         with self._machine_lock:
             locks = [lock for lock in self._locks if lock.held]
-            messages = [message for held in self._held_leases for message in held.messages()]
+            messages = [message for held in self._held_leases for message in held.attended()]
             if locks or messages:  # one renewal must outlast the step
                 end_ms = min(end_ms, self.time_ms + _LEASE_MS_MAX // 2)
             ahead_s = max(end_ms - self.time_ms, 0) / 1000
@@ -154,7 +154,7 @@ class MemoryClient(OfflineClient):
         """Return in how many seconds a delay, a lease or the rate limit of this queue next ends.
         The leases of consume() loops never end."""
         with self._machine_lock:
-            renewed = {message.id for held in self._held_leases for message in held.messages()}
+            renewed = {message.id for held in self._held_leases for message in held.attended()}
             name = queue.decode(errors="surrogateescape")
             now_ms, page = self.queue(name).inspect(NO_LIMIT, state="all", preview=1)
             times_ms = [message.due_ms for message in page if message.id not in renewed]

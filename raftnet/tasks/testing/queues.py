@@ -84,7 +84,7 @@ class MemoryQueue(Queue):
         wait_s: Time | None = None,
         consumer: str | None = None,
         *,
-        auto_ack: bool = True,
+        auto_ack: bool | None = None,
     ) -> Consumer:
         return _MemoryConsumer(
             self._client, self._name, lease_s, prefetch, wait_s, consumer, auto_ack
@@ -105,7 +105,7 @@ class _MemoryConsumer(Consumer):
         prefetch: int,
         wait_s: Time | None,
         consumer: str | None,
-        auto_ack: bool,
+        auto_ack: bool | None,
     ) -> None:
         self._changed = Wakeup()  # a message was settled, or the loop was stopped
         super().__init__(

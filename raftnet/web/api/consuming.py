@@ -177,7 +177,7 @@ async def nack(call: Call) -> Response:
     """Return the messages to their queue."""
     receipts = _read_receipts(call)
     given = call.given
-    outcomes = await call.client.nack(receipts, given.get("delay", 0.0), given.get("reason", ""))
+    outcomes = await call.client.nack(receipts, given.get("delay"), given.get("reason", ""))
     return _outcomes_response(receipts, outcomes)
 
 
@@ -297,7 +297,7 @@ ROUTES = (
             Parameter(
                 "delay",
                 _read_delay,
-                "time before the message is redelivered, or `backoff` to use the queue's backoff",
+                "time before the message is redelivered (default: `backoff`, the queue's backoff)",
                 {"anyOf": [seconds("delay_ms_max"), {"const": "backoff"}]},
             ),
             _REASON,

@@ -73,7 +73,7 @@ def read(mark):
 def read_by_consume(mark):
     queue = client.queue(f"shop.{mark}")
     queue.enqueue(mark)
-    texts = [message.text for message in queue.consume(wait_s=0)]
+    texts = [message.text for message in queue.consume(wait_s=0, auto_ack=True)]
     queue.delete()
     return " ".join(texts)
 

@@ -207,7 +207,7 @@ class Simulation:
             self.counts[fault := self.random.choice(("crashes", "lost leases", "timeouts"))] += 1
             self.disturbed.add(message.delivery)
             if fault != "timeouts":
-                self.client.nack(message.receipt)
+                self.client.nack(message.receipt, 0)
                 self.changed.set()
             if fault == "crashes":
                 self.crashed.add(message.delivery)

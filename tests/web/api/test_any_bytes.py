@@ -108,7 +108,7 @@ class AnyBytesTest(ApiCase):
             self.assertEqual(bytes_in((await self.json("GET", "/queues"))[0], "queue"), name)
             headers, answer = await self.send("POST", f"{listed}/lease")
             self.assertEqual(answer, body)
-            await self.send("POST", f"/nack/{headers['receipt']}", status=204)
+            await self.send("POST", f"/nack/{headers['receipt']}?delay=0", status=204)
             (found,) = await self.json("POST", f"{queue}/lease")
             self.assertEqual(bytes_in(found, "text"), body)
             await self.send("POST", f"/ack/{found['receipt']}", status=204)

@@ -65,7 +65,7 @@ class AcksTest(ApiCase):
         queue, acks = self.client.queue("jobs"), Acks(self.client)
         await queue.enqueue("a")
         taken = await queue.lease(30.0)
-        await self.client.nack(taken[0].receipt)
+        await self.client.nack(taken[0].receipt, 0)
         self.client.timeout_s = 0.05
         self.node.script.append(fakenode.SILENT_BEFORE)
         with self.assertLogs("raftnet") as logged:

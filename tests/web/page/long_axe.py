@@ -48,7 +48,7 @@ def main() -> int:
         client = whole.client
         client.queue("jobs").configure(delivery_limit=1)
         client.queue("jobs").enqueue_many(["first", "second", "x" * 5_000])
-        client.queue("jobs").lease(3_600)[0].nack(reason="it failed")
+        client.queue("jobs").lease(3_600)[0].nack(0, reason="it failed")
         client.queue("jobs").lease(3_600)
         jobs = client.queue("jobs")
         jobs.configure(max_leased=1)

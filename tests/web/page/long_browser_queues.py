@@ -90,7 +90,7 @@ class QueuesTest(unittest.TestCase):
         *done, failed, _running = mail.lease(3_600, count=5)
         for message in done:
             message.ack()
-        failed.nack()
+        failed.nack(0)
         self.client.queue("forgotten").enqueue("x")
         with ThreadPoolExecutor() as pool:
             pool.submit(self.client.queue("quiet").dequeue, 60)

@@ -80,7 +80,7 @@ class PageTest(unittest.TestCase):
         page.sees("Enqueued message")
         page.wait("document.querySelector('.figures .name, .figures dd').innerText === '1'")
         (message,) = client.queue("bills").lease(3_600)
-        message.nack(reason=f"ValueError: {MARKUP}")
+        message.nack(0, reason=f"ValueError: {MARKUP}")
         page.click(".tab-dead")
         page.sees(f"ValueError: {MARKUP}")
         page.sees(f"pay {MARKUP}")

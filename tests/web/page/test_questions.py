@@ -139,7 +139,7 @@ class QuestionsTest(unittest.TestCase):
         began = time.monotonic()
         client.queue(ODD).configure(delivery_limit=1)
         client.queue(ODD).enqueue_many(["<b>no</b>", "x" * 5_000, "third"])
-        client.queue(ODD).lease(3_600)[0].nack(reason="<script>")
+        client.queue(ODD).lease(3_600)[0].nack(0, reason="<script>")
         client.queue(ODD).lease(3_600, consumer="me")
         before = self.last_index()
         pages, more = [], ""

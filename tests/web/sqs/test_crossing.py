@@ -115,9 +115,9 @@ class ToHttpTest(CrossingCase):
         await self.send(MessageAttributes=SENT)
         for route in ("take", "lease"):
             self.assertEqual((await self.post(f"/queues/q/{route}", arrives=False)).status, 200)
-        for verb in ("nack", "reject"):
+        for path in ("/nack/{}?delay=0", "/reject/{}"):
             receipt = (await self.post("/queues/q/lease")).headers["Receipt"]
-            self.assertEqual((await self.post(f"/{verb}/{receipt}")).status, 204)
+            self.assertEqual((await self.post(path.format(receipt))).status, 204)
         (dead,) = (await self.get("/queues/q/messages?state=dead")).json["messages"]
         self.assertEqual(dead["text"], BODY)
         self.assertEqual((await self.post("/queues/q.dead/redrive")).status, 200)

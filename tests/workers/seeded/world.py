@@ -209,4 +209,4 @@ class World:
 
     def _take_lease(self):
         for lease in self.store.queue(self.chance.choice(self.queues)).leases()[1]:
-            self.store.nack((lease.id, lease.delivery))
+            self.store.nack((lease.id, lease.delivery), 0)
