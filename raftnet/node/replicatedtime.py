@@ -2,8 +2,8 @@
 
 A stamp is the last stamp in this node's log, uncommitted entries included, plus what the node's
 monotonic clock has counted since that entry came. A stamp that was truncated does not count, or
-time could run ahead of a later leader's. No time counts across a restart. So neither a change of
-leader nor a jump of a clock ends a wait, a lease or a session early.
+time could run ahead of a later leader's. No time counts across a restart (but see timekeeper.py).
+So neither a change of leader nor a jump of a clock ends a wait, a lease or a session early.
 """
 
 from struct import Struct

@@ -138,7 +138,8 @@ class Server:
     def _serve(self) -> bool:
         """The loop; False: the disk kept this thread, and the other one has it now."""
         state, loop = self.replica.state, self._loop
-        while not (self._stopping and self._has_repaired() and self._has_handed_over()):
+        while not (self._stopping and self._has_repaired() and self.replica.timekeeper.may_stop()
+                   and self._has_handed_over()):
             wait_ms = state.due_ms - state.now_ms
             if not 0 <= wait_ms <= _WAIT_MS_MAX:
                 wait_ms = 0 if wait_ms < 0 else _WAIT_MS_MAX

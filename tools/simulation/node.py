@@ -338,7 +338,7 @@ class SimulatedNode:
         self.connections.send_all()
         self._work.begin()
         self.connections.answer_all()
-        if self._stopping and self._has_handed_over():
+        if self._stopping and replica.timekeeper.may_stop() and self._has_handed_over():
             self._stop_now()
             return
         self._set_timer()

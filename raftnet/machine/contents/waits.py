@@ -1,5 +1,5 @@
-"""Dequeues and leases that wait: replicated state like the messages, so that nothing is written
-meanwhile.
+"""Dequeues and leases that wait: replicated state like the messages, so that nobody has to
+poll.
 
 Rules: a wait knows its queue by name only, so that no cycle comes into being. The order of asking
 is the order of the dict. What ends a wait is decided in executor.py and machine.py.

@@ -76,6 +76,11 @@ def is_leased_out(queue: Queue) -> bool:
     return queue.settings is not None and 0 < queue.settings.leased_max <= len(queue.leased or ())
 
 
+def is_rate_used_up(queue: Queue, now_ms: int) -> bool:
+    """Return whether the queue's rate allows no delivery now."""
+    return queue.free_ns - _EARLY_NS > now_ms * _NS_PER_MS
+
+
 def is_paused(queue: Queue) -> bool:
     """Return whether the queue's settings stop all deliveries."""
     return queue.settings is not None and queue.settings.paused == 1
