@@ -48,7 +48,7 @@ class _Asker:
 class _Look:
     """A CHANGE of operation SET, until those who are no members have greeted, or do not answer."""
 
-    asker: _Asker
+    askers: list[_Asker]            # all that have asked for these addresses
     addresses: list[str]            # that will be the members
     strangers: tuple[str, ...]      # of them, those that are none
     deadline_ms: int
@@ -79,6 +79,8 @@ class MembershipRequests:
                 self._answer(_Asker(client, request_id, Kind.JOIN_REPLY), 0)
                 return
             waiting = len(self._transfers) + sum(map(len, self._waiting.values()))
+            if self._look is not None:
+                waiting += len(self._look.askers)
             if refusal is None and waiting >= _WAITING_MAX:
                 refusal = (ErrorCode.BUSY, f"{_WAITING_MAX} membership changes are already "
                            "waiting: retry when they have finished")
@@ -99,11 +101,15 @@ class MembershipRequests:
                 else encode_change_reply(index, asker.text[:_TEXT_MAX]))
         state.answers.append((asker.client, asker.request_id, asker.kind, body))
 
-    def _propose(self, membership: Membership, asker: _Asker, text: str) -> None:
+    def _refuse(self, askers: list[_Asker], code: ErrorCode, text: str) -> None:
+        for asker in askers:
+            self._state.refuse(asker.client, asker.request_id, code, text)
+
+    def _propose(self, membership: Membership, askers: list[_Asker], text: str) -> None:
         """Raises ChangeRefusedError."""
         index, _ = self._state.raft.propose_membership(membership)
         self._state.actions.say("admission", "%s (entry %d)", text, index)
-        self._waiting.setdefault(index, []).append(asker)
+        self._waiting.setdefault(index, []).extend(askers)
 
     # --- JOIN
 
@@ -128,7 +134,7 @@ class MembershipRequests:
                     and self._state.address_of(node_id) != address):
                 raise _address_taken(known.address, known)
             self._propose(membership.with_member(
-                Member(node_id, address, known.voter, known.stays)), asker,
+                Member(node_id, address, known.voter, known.stays)), [asker],
                 f"{known.address} (node {node_id:016x}) has moved to {address}")
         else:
             self._take_in(asker, node_id, address, flags)
@@ -169,7 +175,7 @@ class MembershipRequests:
         text = f"adding {address} (node {node_id:016x}) as a learner"
         if there:
             text += f", to replace node {there[0].node_id:016x} once it has caught up"
-        self._propose(membership.with_member(Member(node_id, address, False, stays)), asker, text)
+        self._propose(membership.with_member(Member(node_id, address, False, stays)), [asker], text)
 
     def _is_heard(self, member: Member) -> bool:
         """Whether its process lives: whoever comes with its address is an impostor."""
@@ -226,7 +232,7 @@ class MembershipRequests:
             raise ChangeRefusedError(f"a membership change to {', '.join(target)} is in progress: "
                                      "wait for it, or set the members again")
         asker.text = f"removed {member.address} (node {member.node_id:016x})"
-        self._propose(membership.without_member(member.node_id), asker,
+        self._propose(membership.without_member(member.node_id), [asker],
                       f"removing {member.address} (node {member.node_id:016x}) on request")
 
     def _transfer(self, asker: _Asker, member: Member) -> None:
@@ -247,8 +253,7 @@ class MembershipRequests:
 
     def _refuse_transfers(self, code: ErrorCode, text: str) -> None:
         transfers, self._transfers = self._transfers, []
-        for asker in transfers:
-            self._state.refuse(asker.client, asker.request_id, code, text)
+        self._refuse(transfers, code, text)
 
     def _set(self, asker: _Asker, addresses: list[str]) -> None:
         for address in addresses:
@@ -261,15 +266,15 @@ class MembershipRequests:
         if look is not None:
             if look.addresses != addresses:     # who asks later is to have the last word
                 raise ChangeRefusedError("another membership change is being checked: retry")
-            look.asker = asker                  # again, over another connection
+            look.askers.append(asker)
             return
         strangers = tuple([a for a in addresses if membership.member_at(a) is None])
         if not strangers:
-            self._propose_target(asker, addresses)
+            self._propose_target([asker], addresses)
             return
         state.known.forget_names(strangers, state.dial_targets())
         patience_ms = max(_LOOK_MS, _LOOK_ROUND_TRIPS * state.raft.rtt_ms)
-        self._look = _Look(asker, addresses, strangers, state.now_ms + patience_ms)
+        self._look = _Look([asker], addresses, strangers, state.now_ms + patience_ms)
         state.looked_at = strangers
         state.peers_changed = True
 
@@ -289,15 +294,17 @@ class MembershipRequests:
                 raise ChangeRefusedError(f"{', '.join(aliases)}: use the address that the node was "
                                          "started with; nothing was changed",
                                          ErrorCode.ADDRESS_TAKEN)
-            self._propose_target(look.asker, look.addresses)
+            self._propose_target(look.askers, look.addresses)
         except ChangeRefusedError as error:
-            state.refuse(look.asker.client, look.asker.request_id, error.code, str(error))
+            self._refuse(look.askers, error.code, str(error))
 
-    def _propose_target(self, asker: _Asker, addresses: list[str]) -> None:
+    def _propose_target(self, askers: list[_Asker], addresses: list[str]) -> None:
         """Raises ChangeRefusedError."""
-        asker.text = f"changing the members to {', '.join(addresses)}"
-        self._propose(self._state.raft.membership.with_target(tuple(addresses)), asker,
-                      f"changing the members to {', '.join(addresses)} on request")
+        text = f"changing the members to {', '.join(addresses)}"
+        for asker in askers:
+            asker.text = text
+        self._propose(self._state.raft.membership.with_target(tuple(addresses)), askers,
+                      f"{text} on request")
         self._state.peers_changed = True
 
     # --- what comes of it
@@ -339,15 +346,12 @@ class MembershipRequests:
         """Whoever waits for a change must look whether it was done."""
         state = self._state
         if self._look is not None:
-            asker, self._look, state.looked_at = self._look.asker, None, ()
-            state.refuse(asker.client, asker.request_id, ErrorCode.NOT_LEADER,
-                         "this node is no longer the leader")
+            askers, self._look, state.looked_at = self._look.askers, None, ()
+            self._refuse(askers, ErrorCode.NOT_LEADER, "this node is no longer the leader")
         self._transfers_end_ms = state.now_ms + 2 * state.raft.election_timeout_ms
         for waiting in self._waiting.values():
-            for asker in waiting:
-                self._state.refuse(asker.client, asker.request_id, ErrorCode.LEADERSHIP_LOST,
-                                   "this node is no longer the leader: list the members to see "
-                                   "whether the change was made")
+            self._refuse(waiting, ErrorCode.LEADERSHIP_LOST, "this node is no longer the leader: "
+                         "list the members to see whether the change was made")
         self._waiting.clear()
 
 

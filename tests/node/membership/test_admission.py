@@ -273,6 +273,32 @@ class TestChanges(IdentityCase):
         self.assertLess(leader.clock_ms - began_ms, 2_000)
         self.assertEqual(leader.state.raft.membership.target, (A, B, C, D))
 
+    def answers_to_equal_sets(self, *addresses):
+        """Two clients ask for these members at once; (kind, body) of the answer to each."""
+        self.nodes.answers = []
+        for client in ("first", "second"):
+            self.nodes.ask(self.nodes.serving(), Kind.CHANGE,
+                           joining.encode_change(joining.CHANGE_SET, list(addresses)), client)
+        self.nodes.run_until(lambda: self.nodes.answers)
+        self.assertEqual([answer[0] for answer in self.nodes.answers], ["first", "second"])
+        return [answer[2:] for answer in self.nodes.answers]
+
+    def test_two_equal_sets_get_the_same_reply(self):
+        first, second = self.answers_to_equal_sets(A, B, C, D)
+        self.assertEqual((first[0], first), (Kind.CHANGE_REPLY, second))
+
+    def test_two_equal_sets_are_both_refused(self):
+        self.nodes.aliases["localhost:5001"] = A
+        for answer in self.answers_to_equal_sets("localhost:5001", B, C, D):
+            self.assert_error(answer, ErrorCode.ADDRESS_TAKEN)
+
+    def test_two_equal_sets_both_learn_that_the_leader_was_cut_off(self):
+        self.nodes.cut = {(one, other) for one in (A, B, C) for other in (A, B, C)}
+        for _ in range(20):
+            self.nodes.step()       # its time is nearly up
+        for answer in self.answers_to_equal_sets(A, B, D):
+            self.assert_error(answer, ErrorCode.NOT_LEADER)
+
     def test_a_leader_that_is_cut_off_while_it_looks_has_changed_nothing(self):
         leader = self.nodes.serving()
         others = [a for a in (A, B, C) if a != leader.begin.address]
