@@ -1,4 +1,4 @@
-"""Lets a command remove its unfinished files before a signal ends the process."""
+"""The signals that end a command, and removing its unfinished files before they do."""
 
 import contextlib
 import signal
@@ -10,6 +10,15 @@ from types import FrameType
 _SIGNALS = [
     getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGHUP") if hasattr(signal, name)
 ]
+
+
+def stop_signals() -> list[signal.Signals]:
+    """Return the signals on which a long-running command stops: SIGINT, SIGTERM, and SIGHUP unless
+    it is ignored, as under nohup."""
+    numbers = [signal.SIGINT, signal.SIGTERM]
+    if hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
+        numbers.append(signal.SIGHUP)
+    return numbers
 
 
 @contextlib.contextmanager

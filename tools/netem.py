@@ -21,6 +21,7 @@ from collections.abc import Callable
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.errors import MalformedError, RaftnetError
+from raftnet.termination import stop_signals
 from tools.network.emulatednetwork import (HOSTS_MAX, MTU_DEFAULT, MTU_MAX, MTU_MIN, Host, Network,
                                            enter, unavailable)
 from tools.network.linkprofile import LinkProfile, check_times
@@ -213,7 +214,7 @@ class Runner:
 
     def catch_signals(self) -> None:
         """From now on they end what runs, and then this program."""
-        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        for number in stop_signals():
             signal.signal(number, lambda number, frame: self._signals.append(number))
 
     def start(self, command: list[str], host: Host | None, apart: bool) -> None:

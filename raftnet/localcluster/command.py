@@ -37,6 +37,7 @@ from raftnet.storage.damage import readable_membership
 from raftnet.storage.defaultpaths import relative_path_warning
 from raftnet.storage.disk import Disk
 from raftnet.storage.metafile import IDENTITY_NAME
+from raftnet.termination import stop_signals
 from raftnet.wire.address import PORT_MAX
 from raftnet.wire.shards import SHARDS_MAX
 
@@ -344,7 +345,7 @@ def main(argv: list[str]) -> int:
 
             def on_signal(number, frame):
                 runner.stopping = True
-            for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            for number in stop_signals():
                 signal.signal(number, on_signal)
 
             def on_restart(number, frame):
