@@ -1,6 +1,5 @@
 """Long-running commands stop at SIGHUP, unless it is ignored as under nohup."""
 
-import os
 import signal
 import subprocess
 import sys
