@@ -8,6 +8,9 @@ of the store. Where the changes since that index are gone, the caller is given a
 and what follows that read. The time limit counts until the first answer; after that a watch is
 patient for ever. If its name moves to another shard, it goes on there, with a GONE.
 
+A watch without an index has begun when `watch` returns, so it reports every change that follows a
+later read. A watch from an index misses nothing either way, and begins when it is first read.
+
 Going on later: a new watch that begins at `Event.index`, of the event that was dealt with last, or
 at `Watching.index` is told everything behind that event. Some of it may come twice: changes of the
 same log entry, and after a GONE the listing, which begins anew where it was not taken to its end.
@@ -29,6 +32,7 @@ from raftnet.client.calls.steps import Steps, pause
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import Read
 from raftnet.client.core.nodes import Nodes
+from raftnet.client.core.process import this_process
 from raftnet.client.core.session import REROUTED, Refusal
 from raftnet.client.values.arguments import check_watch_options
 from raftnet.client.values.checks import key_name, queue_name, short_text
@@ -47,6 +51,9 @@ PUT, DELETED, EXPIRED, SIZE = (kind.name.lower() for kind in EventType)
 GONE = "gone"               # changes were missed: what was told before may hold no more
 PAGE_KEYS = 1_000           # of a listing
 OUTAGE_S = 5.0              # without a watch for so long: the caller is told
+# A program that stops within a listing has discarded its keys, and resumes from this index, before
+# which no key changes. From a later one, a node with a longer history would send only new changes.
+_START = 1
 _NAMES = {int(kind): kind.name.lower() for kind in EventType}
 _SIZE = int(EventType.SIZE)
 
@@ -111,6 +118,11 @@ class WatchExchange:
     def unanswered(self) -> bool:
         """Always: it has no end of its own."""
         return True
+
+    @property
+    def has_events(self) -> bool:
+        """Whether `take` has an event to return."""
+        return bool(self.changes or self.listing)
 
     def output(self, now: float) -> bytes:
         """The WATCH, where it must be sent (again)."""
@@ -228,15 +240,12 @@ class WatchExchange:
             after = page[-1][0] if page else b""
         text = (f"missed the changes after index {self.told} ({self.gone}); listing the current "
                 f"state as of index {first}")
-        # Whoever ends within the listing needs all of it again: from before the gap. An index that
-        # the cluster has not reached would come to mean something; before entry 2 no key changes.
-        before = self.taken if 0 < self.taken <= first else 1
-        found = [Event(GONE, self._name, 0, before, b""),
-                 *(Event(PUT, name, version, before, value, True)
+        found = [Event(GONE, self._name, 0, _START, b""),
+                 *(Event(PUT, name, version, _START, value, True)
                    for name, version, value in items)]
         found[-1] = found[-1]._replace(index=first)
         self.listing += found
-        self.taken = before
+        self.taken = _START
         self.go_on(first, ahead, until)
         return text
 
@@ -330,7 +339,8 @@ class Watching(Outages):
         self._say = say
         self._request_ids = itertools.count(1)
         self._exchange = WatchExchange(what, name, from_index, local, self._request_ids)
-        self._deadline = clock() + timeout_s        # until the first answer
+        self._first_answer_s = timeout_s            # the time left for it; runs only during calls
+        self._deadline = math.inf                   # the end of that time, during a call
         self._lost_at: float | None = None          # since when nothing is watched; None: told
 
     def __enter__(self) -> "Watching":
@@ -352,33 +362,67 @@ class Watching(Outages):
         return event
 
     def take(self, wait_s: Time = math.inf) -> Event | None:
-        """The next event; None where none came within that time. The watch goes on."""
-        exchange, end = self._exchange, clock() + to_seconds(wait_s, "wait_s")
-        while not exchange.changes and not exchange.listing:
-            if clock() >= end:
-                return None
-            try:
-                if exchange.gone:
-                    self._list_again()
-                else:
-                    self._turn(end)
-            except NoAnswerError:
-                if not end <= clock() < self._deadline:     # else only this wait is over
-                    raise
-            except RefusedError as error:
-                if self._client is None:
-                    raise
-                nodes = self._client._perform(
-                    self._follow(self._client, error, self._link.nodes, end, self._deadline))
-                self._link.close()
-                self._link = Link(nodes)
-        return exchange.take()
-
-    def _turn(self, end: float) -> None:
+        """The next event; None where none came within that time. The watch goes on. With 0, it
+        returns an event that has already arrived. A short wait can last about two seconds if the
+        watch has to connect."""
         exchange = self._exchange
-        self._link.resume_wait()
+        wait_s = to_seconds(wait_s, "wait_s")
+        if not exchange.has_events:
+            self._wait_until(lambda: exchange.has_events, wait_s)
+        return exchange.take() if exchange.has_events else None
+
+    def _start(self) -> None:
+        """Wait until a node has accepted the watch."""
         try:
-            self._link.turn(exchange, min(end, self._deadline + self._link.timeouts.extra_s))
+            self._wait_until(lambda: self._exchange.told > 0, math.inf)
+        except BaseException:
+            self.close()
+            raise
+
+    def _wait_until(self, is_done: Callable[[], bool], wait_s: float) -> None:
+        """Run the watch until `is_done`, or until `wait_s` is over and all input has been read."""
+        began = clock()
+        end = began + wait_s
+        # Connecting and greeting need their time, or short waits would never find a new leader.
+        limit = max(end, began + 2 * self._link.timeouts.dial_s(self._link.address))
+        self._deadline = began + self._first_answer_s
+        try:
+            while not is_done() and clock() < limit:
+                self._advance(end, limit)
+                if clock() >= end and not self._link.is_readable and not self._exchange.gone:
+                    return
+        finally:
+            self._first_answer_s = self._deadline - clock()
+
+    def _advance(self, end: float, limit: float) -> None:
+        """Take one step. It waits for events until `end`, and may use the time until `limit` to
+        connect."""
+        try:
+            if self._exchange.gone:
+                self._list_again()
+            else:
+                self._turn(end, limit)
+        except NoAnswerError:
+            if not end <= clock() < self._deadline or self._link.process != this_process():
+                raise                                   # else only this wait is over
+        except RefusedError as error:
+            if self._client is None:
+                raise
+            nodes = self._client._perform(
+                self._follow(self._client, error, self._link.nodes, limit, self._deadline))
+            self._link.close()
+            self._link = Link(nodes)
+
+    def _turn(self, end: float, limit: float) -> None:
+        exchange, link = self._exchange, self._link
+        give_up_at = self._deadline + link.timeouts.extra_s
+        try:
+            if link.connection is not None and clock() < end:
+                link.resume_wait()
+                link.turn(exchange, min(end, give_up_at))
+            else:
+                link.turn(exchange, min(limit, give_up_at), block=False)
+                link.check_silence(exchange, min(limit, give_up_at))
         except BaseException:
             exchange.connection_lost()      # the link has ended it; whoever goes on asks again
             raise
@@ -435,4 +479,7 @@ def watch(client, what: int, name: bytes, from_index: int = 0, local: str | None
     check_watch_options(from_index, local)
     link = (Link(client._routes.owner_of(slot_of_watch(client, what, name))) if local is None
             else client._template.sibling(local))
-    return Watching(link, what, name, from_index, local is not None, client.timeout_s, say, client)
+    found = Watching(link, what, name, from_index, local is not None, client.timeout_s, say, client)
+    if not from_index:
+        found._start()
+    return found

@@ -75,8 +75,7 @@ class EndpointTest(unittest.TestCase):
         client, node = self.enterContext(Client(self.endpoint)), self.follower.address
 
         def watch(**options):
-            with client.watch("key", **options) as events:
-                self.assertRaises(RefusedError, next, events)
+            self.assertRaises(RefusedError, client.watch, "key", **options)
 
         for call in (
             lambda: client.kv_put("key", "value"),
@@ -109,9 +108,9 @@ class EndpointTest(unittest.TestCase):
                 ):
                     await call()
                     self.assert_connected()
-                async with client.watch("key", local=self.leader.address) as events:
-                    with self.assertRaises(RefusedError):
-                        await anext(events)
+                with self.assertRaises(RefusedError):
+                    async with client.watch("key", local=self.leader.address):
+                        pass
                 self.assert_connected()
 
         asyncio.run(use())

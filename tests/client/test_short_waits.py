@@ -14,7 +14,7 @@ WAIT_S = 0.01
 
 
 class SilentLeader(unittest.TestCase):
-    def check_leaves_it(self, start_watch):
+    def check_leaves_it(self, start_watch, wait_s=WAIT_S):
         for name in ("QUIET_S_MIN", "ANSWER_S_MIN"):
             self.enterContext(mock.patch.object(timeouts, name, 10 * WAIT_S))
         cluster = FakeCluster()
@@ -29,13 +29,16 @@ class SilentLeader(unittest.TestCase):
             cluster.leader = new.address
 
             def has_left():
-                watch.take(WAIT_S)
+                watch.take(wait_s)
                 return watch._link.address == new.address
 
             wait_until(has_left, LIMIT_S, "the watch has gone to the new leader")
 
     def test_a_watch_leaves_it(self):
         self.check_leaves_it(Client.watch)
+
+    def test_a_polled_watch_leaves_it(self):
+        self.check_leaves_it(Client.watch, wait_s=0)
 
     def test_a_pooled_watch_leaves_it(self):
         self.check_leaves_it(PooledWatch)

@@ -84,7 +84,7 @@ class TimesTest(unittest.TestCase):
             self.assertEqual(self.queue.dequeue_many(2, time), [])
             self.assertEqual(list(self.queue.dequeue_pieces(2, time)), [])
             self.assertEqual(list(self.queue.consume(wait_s=time)), [])
-            with self.client.watch("key") as events:
+            with self.client.watch("key", from_index=1) as events:
                 self.assertIsNone(events.take(time))
         for time in FIVE_MINUTES:
             self.assertEqual(Client("127.0.0.1:1", timeout_s=time).timeout_s, 300)

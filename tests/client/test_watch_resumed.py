@@ -53,6 +53,8 @@ class Node:
         self.left: list[Change] = []
         self.request_id = 0
         self.timeouts = Timeouts()
+        self.address = "node"
+        self.connection = object()
 
     def state(self, applied: int) -> dict[bytes, Change]:
         """What the keys are after that entry."""
@@ -180,6 +182,13 @@ class Resumed(unittest.TestCase):
         self.check(lambda: Node(2, held_from=4, applied=4), 2, 7)
         self.check(lambda: Node(2, held_from=6, applied=6), 3, 7)
         self.check(lambda: Node(2, held_from=4, applied=4), 2, 1, KEY, b"c")
+
+    def test_a_listing_that_is_resumed_at_a_node_with_a_longer_history(self):
+        reader = Reader()
+        events = self.watch(Node(held_from=LAST), 6)
+        reader.take(next(events))  # GONE
+        self.take_all(self.watch(Node(), events.index), reader)
+        self.assertEqual(reader.state, {key: put.value for key, put in Node().state(LAST).items()})
 
     def test_an_index_that_was_never_reached(self):
         node = Node(held_from=99, applied=LAST)  # refuses it

@@ -222,9 +222,9 @@ class AgainstNodes(NodesCase):
         events = self.watch(PREFIX, b"p", 20)
         self.cut_when_begun(events, leader)
         found = [next(events) for _ in range(4)]
-        self.assertEqual(found, [Event("gone", b"p", 0, 20, b""),
-                                 Event("put", b"pa", 4, 20, b"1", True),
-                                 Event("put", b"pb", 8, 20, b"2", True),
+        self.assertEqual(found, [Event("gone", b"p", 0, 1, b""),
+                                 Event("put", b"pa", 4, 1, b"1", True),
+                                 Event("put", b"pb", 8, 1, b"2", True),
                                  Event("put", b"pc", 5, 30, b"\xff", True)])
         self.assertEqual(self.asked[-1][1].from_index, 20)
         self.answers[leader].append(self.event(40, put(40, 10, b"pd")))
@@ -264,6 +264,57 @@ class AgainstNodes(NodesCase):
         with self.assertRaises(RefusedError):
             next(self.watch(KEY, b"k"))
 
+    def test_it_has_started_inside_its_block(self):
+        for what in (KEY, PREFIX):
+            self.answers[self.leader].append(self.event(3))
+            with self.watch(what, b"k") as events:
+                self.assertEqual(events.index, 3)
+
+    def test_without_a_block_it_starts_before_the_next_read(self):
+        self.answers[self.leader] += [Refuse(ErrorCode.BUSY)] * 3 + [self.event(3)]
+        events = self.watch(PREFIX, b"k")
+        self.client.kv_get("k")
+        self.assertEqual(events.index, 3)
+
+    def test_a_refusal_comes_before_its_block(self):
+        self.answers[self.leader].append(Refuse(ErrorCode.TOO_LARGE))
+        with self.assertRaises(RefusedError), self.watch(PREFIX, b"k"):
+            self.fail("the block was entered")
+
+    def test_time_before_and_between_reads_does_not_count_against_the_limit(self):
+        self.client.timeout_s = 0.2
+        self.answers[self.leader].append(self.event(3, put(3, 1)))
+        events = self.watch(KEY, b"k", 2)
+        time.sleep(2 * self.client.timeout_s)
+        self.assertEqual(next(events).index, 3)
+        time.sleep(2 * self.client.timeout_s)
+        self.assertIsNone(events.take(0.01))
+
+    def poll(self, events: watching.Watching) -> Event:
+        return wait_until(lambda: events.take(0), LIMIT_S, "take(0) returns an event")
+
+    def test_polling_reads_what_has_arrived(self):
+        self.answers[self.leader].append(self.event(3))
+        with self.watch(KEY, b"k") as events:
+            self.assertIsNone(events.take(0))
+            self.push(self.leader, 2, *self.event(4, put(4, 1)))
+            self.assertEqual(self.poll(events).index, 4)
+
+    def test_polling_follows_the_leader_and_lists_a_gap(self):
+        self.answers[self.leader].append(self.event(3))
+
+        def read_slowly(_):
+            time.sleep(0.05)
+            page = kvcommands.encode_kv_list_result(False, [(b"pa", 4, b"1")])
+            return Kind.READ_REPLY, requests.encode_read_reply(30, Status.OK, page)
+        self.other.handlers[Kind.READ] = read_slowly
+        with self.watch(PREFIX, b"p") as events:
+            self.answers[self.other].append(Refuse(ErrorCode.WATCH_GONE))
+            self.cluster.leader = self.other.address
+            self.leader.connections[-1].close()
+            self.assertEqual([self.poll(events)[:2] for _ in range(2)],
+                             [("gone", b"p"), ("put", b"pa")])
+
     def test_that_node_alone(self):
         self.answers[self.other].append(self.event(3, put(3, 1)))
         events = self.watch(KEY, b"k", 2, self.other.address)
@@ -280,7 +331,7 @@ class BlockingWaits(NodesCase):
         next(events)
         self.answers[self.leader].append(self.event(4, put(4, 2)))
         # The watch sees time left, and then the link sees none.
-        times = itertools.chain([0.0, 0.0], itertools.repeat(1.0))
+        times = itertools.chain([0.0] * 3, itertools.repeat(1.0))
         with mock.patch.object(watching, "clock", lambda: next(times)):
             self.assertIsNone(events.take(0.001))
         self.assertEqual(next(events).version, 2)
@@ -338,7 +389,7 @@ class CommandLine(NodesCase):
                 9, Status.OK, kvcommands.encode_kv_get_result(3, 0, b"v")))
         process = self.start("key", "k", "--from", "2", "--count", "2")
         output, errors = process.communicate(timeout=LIMIT_S)
-        self.assertEqual(output, b"2\tgone\tk\t0\t\n9\tlisted\tk\t3\tv\n")
+        self.assertEqual(output, b"1\tgone\tk\t0\t\n9\tlisted\tk\t3\tv\n")
         self.assertIn(b"missed", errors)
 
     def test_wrong_words(self):

@@ -6,13 +6,16 @@ its request, and collects the node's events.
 
 If events arrive faster than they are taken, the watch is ended at the node and later resumed from
 the last index received, which bounds the memory used here.
+
+Starting a watch, and resuming it after a failure, can take several requests. A task does that, so
+that the work continues when a `take` times out.
 """
 
 import asyncio
 import contextlib
 import math
-from collections.abc import Callable
-from typing import Self
+from collections.abc import Callable, Coroutine
+from typing import Any, Self
 
 from raftnet.client.aio.link import AsyncLink
 from raftnet.client.aio.runner import AsyncRunner
@@ -56,6 +59,8 @@ class _Exchange(WatchExchange):
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
         """Handle one frame from the node."""
         refusal = super().receive(kind, request_id, body)
+        if self.begun or self.gone:  # the time limit is only for the first answer
+            self.slot.deadline = math.inf
         self.held_bytes += len(body)
         # If too many events wait to be taken, pause the watch, provided that it is running.
         if self.held_bytes > HELD_BYTES and self.begun and not self.gone:
@@ -98,9 +103,12 @@ class AsyncWatching(Outages):
     If the cluster no longer has the changes that a watch has missed, the watch yields an event of
     the type "gone". A *listing* follows: one event, with `listed` set, for each current key.
 
-    Iterating raises NoAnswerError if no node answers within the client's timeout at the start.
-    After that, the watch continues through outages. It raises RefusedError for an error that a
-    retry cannot fix, such as a missing permission.
+    A watch without `from_index` has started when the `async with` block is entered. Without such a
+    block, the next call of the task that created the watch waits for that start.
+
+    Entering or iterating raises NoAnswerError if no node answers within the client's timeout at the
+    start. After that, the watch continues through outages. It raises RefusedError for an error that
+    a retry cannot fix, such as a missing permission.
     """
 
     _exchange: _Exchange
@@ -130,9 +138,13 @@ class AsyncWatching(Outages):
         else:
             self._link = self._own_link = AsyncLink(client._nodes.only(local))
         self._exchange = _Exchange(self._link, what, name, from_index, self._is_local)
-        self._first_answer_deadline = clock() + self._timeout_s  # inf after that answer
+        self._first_answer_deadline = math.inf  # finite from the first request until its answer
         self._lost_at: float | None = None  # start of the outage; None if there is none
         self._is_closed = False
+        self._has_asked = False  # whether the watch has been requested from any node
+        self._task: asyncio.Task[None] | None = None  # starts or resumes the watch
+        if not from_index:  # "from now on" must not depend on when the first event is taken
+            client._precede_next_call(self._run_in_task(self._resume()))
 
     # These properties are repeated from the base class for their text in help().
 
@@ -158,6 +170,11 @@ class AsyncWatching(Outages):
         return super().place
 
     async def __aenter__(self) -> Self:
+        try:
+            await self._wait_for_task()
+        except BaseException:
+            self.close()
+            raise
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -171,6 +188,8 @@ class AsyncWatching(Outages):
         """End the watch."""
         if not self._is_closed:
             self._is_closed = True
+            if self._task is not None:
+                self._task.cancel()
             _end(self._exchange, self._own_link)
 
     def __aiter__(self) -> Self:
@@ -178,42 +197,74 @@ class AsyncWatching(Outages):
 
     async def __anext__(self) -> Event:
         exchange = self._exchange
-        while not exchange.changes and not exchange.listing:
-            exchange.held_bytes = 0  # all received events have been taken
-            try:
-                if exchange.gone:  # the node no longer has the changes that were missed
-                    await self._list_again()
-                else:
+        while self._task is not None or not exchange.has_events:
+            if self._task is not None:
+                await self._wait_for_task()
+            elif not exchange.begun:
+                self._run_in_task(self._resume())
+            else:
+                try:
                     await self._wait_for_events()
-            except RefusedError as error:
-                # If the name has moved to another shard, `_follow` returns that shard's nodes.
-                # Otherwise it raises the error again. The deadline is inf after a first answer.
-                client = self._client
-                nodes = await client._route(
-                    self._follow(
-                        client,
-                        error,
-                        self._link.nodes,
-                        end=math.inf,
-                        deadline=self._first_answer_deadline,
-                    )
-                )
-                if not self._is_closed:
-                    links = client._for_this_loop
-                    self._link = links.at(nodes)
-                    exchange.move_to(self._link)
+                except RefusedError as error:
+                    self._run_in_task(self._follow_move(error))
         return exchange.take()
 
     async def take(self, wait_s: Time | None = math.inf) -> Event | None:
         """Return the next event, or None if none arrives within `wait_s` (default: no limit). The
-        watch stays open after a timeout."""
+        watch stays open after a timeout. With 0, this returns an event that has already arrived."""
         limit_s = None
         if wait_s is not None and wait_s != math.inf:
             limit_s = to_seconds(wait_s, "wait_s")
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(limit_s):
                 return await anext(self)
+        if self._exchange.has_events:  # the event loop has read them together with the timeout
+            return self._exchange.take()
         return None
+
+    def _run_in_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = self._task = self._link.start_task(work)
+        # Mark an error as retrieved, because the program may never read the watch again.
+        task.add_done_callback(lambda _: task.cancelled() or task.exception())
+        return task
+
+    async def _wait_for_task(self) -> None:
+        """Wait until the task has ended, if there is one, and raise its error."""
+        task = self._task
+        if task is None:
+            return
+        if not task.done():
+            await asyncio.wait([task])  # cancelling this wait does not cancel the task
+        self._task = None
+        if not task.cancelled():
+            task.result()
+
+    async def _resume(self) -> None:
+        """Continue until a node has accepted the watch, or there is an event to take."""
+        exchange = self._exchange
+        if not self._has_asked:
+            self._has_asked = True
+            self._first_answer_deadline = clock() + self._timeout_s
+        while not exchange.begun and not exchange.has_events:
+            try:
+                if exchange.gone:  # the node no longer has the changes that were missed
+                    await self._list_again()
+                else:
+                    await self._wait_for_events()
+            except RefusedError as error:
+                await self._follow_move(error)
+
+    async def _follow_move(self, error: RefusedError) -> None:
+        """Switch to the new owner if the error says that the name has moved to another shard.
+        Otherwise raise the error."""
+        client = self._client
+        nodes = await client._route(
+            self._follow(
+                client, error, self._link.nodes, end=math.inf, deadline=self._first_answer_deadline
+            )
+        )
+        self._link = client._for_this_loop.at(nodes)
+        self._exchange.move_to(self._link)
 
     async def _wait_for_events(self) -> None:
         """Request the watch from the node if needed, and wait until something arrives or the
@@ -224,6 +275,9 @@ class AsyncWatching(Outages):
         link.check_owner()  # raises in another event loop or process
         if self._is_closed:
             raise NoAnswerError("this watch was closed", known=True)  # nothing was executed
+        if link.is_closed:
+            raise NoAnswerError("the client was closed", known=True)
+        exchange.held_bytes = 0  # all received events have been taken
         limit_s = math.inf
         if not exchange.begun:  # the node has not answered the current request yet
             limit_s = self._first_answer_deadline - clock()
@@ -246,7 +300,7 @@ class AsyncWatching(Outages):
                 slot.future = None
             exchange.connection_lost()  # the next call requests the watch again
             raise
-        if exchange.begun:  # the watch is running, so any outage is over
+        if exchange.begun or exchange.has_events:  # a node has answered, so any outage is over
             self._first_answer_deadline = math.inf
             self._lost_at = None
         elif exchange.gone:  # the node has answered, but lacks the missed changes

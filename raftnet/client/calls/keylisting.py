@@ -1,9 +1,8 @@
 """Lists all keys with a prefix, for operations that need the whole listing at once."""
 
 from raftnet.client.calls import keys
+from raftnet.client.calls.keys import KeyRow
 from raftnet.client.calls.steps import Steps
-
-KeyRow = tuple[bytes, int, bytes]  # key, version and value, as Client.kv_list yields them
 
 
 def list_keys(prefix: str | bytes, local: str | None = None) -> Steps[list[KeyRow]]:

@@ -5,6 +5,7 @@ linearizable.
 """
 
 from raftnet.client.calls.cluster import read_log
+from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Command, Items, ItemSteps, Question, Steps, read
 from raftnet.client.calls.transactions import ABSENT, key_condition
 from raftnet.client.core.routes import Routes
@@ -25,6 +26,9 @@ from raftnet.wire.commands import Status, batch_stamp
 from raftnet.wire.frames import Kind
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.slots import INDEX_BITS, INDEX_MASK
+
+KeyRow = tuple[bytes, int, bytes]  # key, version and value, as Client.kv_list yields them
+Page = tuple[bool, list[KeyRow]]  # whether more keys follow, and the keys
 
 KEYS_PAGE = 1_000
 _LOG_PAGE = 100  # the log entries that `time_left_ms` reads; the first one would be enough
@@ -73,20 +77,54 @@ def delete(key: str | bytes, condition: Condition | dict) -> Command[int | None]
 
 
 def pages(prefix: str | bytes, local: str | None) -> ItemSteps:
-    """Yield Items of (key, version, value) for all keys with the prefix, page by page."""
-    after = b""
-    has_more = True
-    while has_more:
-        has_more, items = yield page(prefix, after, KEYS_PAGE, local)
-        if not items:
-            return
+    """Yield Items of (key, version, value) for all keys with the prefix, page by page.
+
+    The caller's `read_index` stays that of the first page, even if the caller reads something else
+    between two items. A watch from a later index would miss changes to the keys of earlier pages.
+    """
+    caller, (has_more, items) = yield from _with_caller(page(prefix, b"", KEYS_PAGE, local))
+    first_index = caller.read_index
+    while items:
         yield Items(items)
+        caller.read_index = first_index
+        if not has_more:
+            return
         after, _, _ = items[-1]
+        caller, (has_more, items) = yield from _with_caller(page(prefix, after, KEYS_PAGE, local))
+        caller.read_index = first_index
 
 
-def page(
+def next_page(
     prefix: str | bytes, after: str | bytes, limit: int, local: str | None
-) -> Question[tuple[bool, list[tuple[bytes, int, bytes]]]]:
+) -> Steps[Page]:
+    """Read a page for a program that does its own paging. If the page continues the caller's
+    previous one, `read_index` stays that of the listing's first page, as in `pages`."""
+    prefix = short_text(prefix, "prefix")
+    after = short_text(after, "after")
+    caller, (has_more, items) = yield from _with_caller(page(prefix, after, limit, local))
+    if caller.open_listing is not None:
+        position, first_index = caller.open_listing
+        if position == (prefix, after):
+            caller.read_index = first_index
+    if has_more and items:
+        last_key, _, _ = items[-1]
+        caller.open_listing = (prefix, last_key), caller.read_index
+    return has_more, items
+
+
+def _with_caller(question: Question[Page]) -> Steps[tuple[CallerState, Page]]:
+    """Return the state of the thread or task that has read the page, and the page."""
+    callers = []
+
+    def read_reply(caller: CallerState, body: bytes) -> Page:
+        callers.append(caller)
+        return question.read(caller, body)
+
+    found = yield question._replace(read=read_reply)
+    return callers[0], found
+
+
+def page(prefix: str | bytes, after: str | bytes, limit: int, local: str | None) -> Question[Page]:
     """Return whether more follow, and up to `limit` items after the key `after`."""
     return read(
         kvcommands.encode_kv_list(
@@ -153,7 +191,7 @@ def _read_deleted(status: int, payload: bytes) -> int | None:
     return kvcommands.decode_version_result(payload)
 
 
-def _read_page(status: int, payload: bytes) -> tuple[bool, list[tuple[bytes, int, bytes]]]:
+def _read_page(status: int, payload: bytes) -> Page:
     """Return whether more keys follow, and the rows (key, version, value)."""
     if status != Status.OK:
         return False, []

@@ -12,7 +12,8 @@ The type `Steps[T]` is unrelated: it is a generator that yields requests and ret
 from typing import NamedTuple
 
 from raftnet.client.calls import keys
-from raftnet.client.calls.keylisting import KeyRow, list_keys
+from raftnet.client.calls.keylisting import list_keys
+from raftnet.client.calls.keys import KeyRow
 from raftnet.client.calls.steps import Steps
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.messages import KeyItem
