@@ -70,6 +70,23 @@ class AsyncCase(unittest.IsolatedAsyncioTestCase):
             for message in then:
                 self.cluster.apply(_enqueue(message))
 
+    async def cancel_in_flight(self, call: Awaitable, *then: bytes) -> None:
+        """Cancel a call whose request was executed, before it has seen the reply."""
+        task = asyncio.ensure_future(call)
+        answered = cancelled.AsyncLink._answered
+
+        def and_cancelled(link: cancelled.AsyncLink, slot: object) -> None:
+            answered(link, slot)
+            task.cancel()
+
+        with (
+            mock.patch.object(cancelled.AsyncLink, "_answered", and_cancelled),
+            self.assertRaises(asyncio.CancelledError),
+        ):
+            await task
+        for message in then:
+            self.cluster.apply(_enqueue(message))
+
     def assert_few_timers(self) -> None:
         loop = asyncio.get_running_loop()
         if isinstance(loop, asyncio.BaseEventLoop):  # uvloop does not show its timers
@@ -115,9 +132,10 @@ class CancelledTest(AsyncCase):
 
     async def test_the_next_dequeue_has_the_resume_token(self) -> None:
         self.enterContext(mock.patch.object(cancelled, "PARK_S", LIMIT_S))
-        await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)), b"a")
+        await self.put("a")
+        await self.cancel_in_flight(self.queue.dequeue())
         self.assertIsNone(self.client.resume_token)
-        await self.queue.dequeue(wait_s=30)
+        await self.queue.dequeue()
         self.assertIsNotNone(self.client.resume_token)
 
     async def test_a_loop_with_a_time_limit_asks_once(self) -> None:
@@ -133,9 +151,9 @@ class CancelledTest(AsyncCase):
 
         task = await self.waiting(take())
         await asyncio.sleep(0.05)
+        self.assertEqual(len(self.cluster.bodies), 2, "one finds no message, and one waits")
         await self.put("a")
         self.assertEqual(await task, "a")
-        self.assertEqual(len([body for body in self.cluster.bodies if b"default" in body]), 2)
 
     async def test_one_that_waits_gets_it(self) -> None:
         first = await self.waiting(self.queue.dequeue(wait_s=20))
@@ -210,7 +228,8 @@ class CancelledTest(AsyncCase):
 
     async def test_what_cannot_be_put_back_is_told(self) -> None:
         await self.queue.configure(messages_max=1)
-        await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)), b"a", b"b")
+        await self.put("a")
+        await self.cancel_in_flight(self.queue.dequeue(), b"b")
         await self.until(lambda: self.told)
         self.assertEqual(self.told[0]["messages"], [(1, b"a")])
         self.assertIn("default", self.told[0]["message"])
@@ -218,7 +237,8 @@ class CancelledTest(AsyncCase):
     async def test_a_message_is_not_published_again(self) -> None:
         for name in ("default", "other"):
             await self.client.queue(name).subscribe("default")
-        await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)), b"a")
+        await self.put("a")
+        await self.cancel_in_flight(self.queue.dequeue())
         await self.client.close()
         self.assertEqual(
             (self.left(), self.cluster.messages(b"other"), self.told), (["a"], [b"a"], [])
@@ -243,7 +263,7 @@ class EndTest(AsyncCase):
             await task
         self.assertEqual(self.cluster.waits(), [])
         self.assertEqual(self.cluster.machine.sessions.by_id, {})
-        self.assertEqual(await self.queue.enqueue("again"), 3)
+        self.assertEqual(await self.queue.enqueue("again"), 2)
 
     async def test_close_ends_what_goes_on(self) -> None:
         asked = [watches.encode_watch_event(5, [])]
@@ -260,10 +280,11 @@ class EndTest(AsyncCase):
         self.assertEqual(self.told, [])
 
     async def test_close_takes_no_longer_than_it_may(self) -> None:
-        task = await self.waiting(self.queue.dequeue(wait_s=20))
-        await self.cancel(task)
         for node in self.cluster.nodes:
             node.script += [fakenode.SILENT_BEFORE] * 100
+        task = asyncio.ensure_future(self.queue.dequeue(wait_s=20))
+        await self.until(lambda: self.leader.served)
+        await self.cancel(task)
         with mock.patch.object(clients, "CLOSE_S", 0.05):
             await asyncio.wait_for(self.client.close(), 5.0)
         self.assertIn("may have removed messages", self.told[0]["message"])

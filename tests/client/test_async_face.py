@@ -47,6 +47,7 @@ def briefly(*names: str) -> Callable[[type], type]:
 class ClientTest(OnAsyncClient, test_client.ClientTest):
     module = test_client
     test_reads_do_not_keep_a_session = None  # test_async_client.py has its own
+    test_a_long_wait_is_one_request_and_keeps_its_turn = None  # see test_async_dequeues.py
 
 
 @only_thorough

@@ -317,21 +317,21 @@ class ClientTest(unittest.TestCase):
         waiter.start()
         self.addCleanup(waiter.join)
         self.until(lambda: self.cluster.waits())
-        first = self.cluster.waits()
+        first, sent = self.cluster.waits(), len(self.cluster.bodies)
         # it waits for longer than anything else could be sent again; then the leader dies, and
         # what it promised stays
         time.sleep(1.3 * sessions.RESEND_S)
         with mock.patch.object(self.cluster, "cancel_waits"):
             self.cluster.leader = self.follower.address
             self.leader.close()
-            self.until(lambda: len(self.cluster.bodies) > 1)
+            self.until(lambda: len(self.cluster.bodies) > sent)
             self.until(lambda: any(connection in [w for w, _ in self.cluster._waiting.values()]
                                    for connection in self.follower.connections))
         self.assertEqual(self.cluster.waits(), first)
         self.client(self.follower).queue().enqueue("x")
         waiter.join()
         self.assertEqual([message.text for message in found[0]], ["x"])
-        self.assertEqual(self.cluster.bodies[0], self.cluster.bodies[1])
+        self.assertEqual(self.cluster.bodies[sent - 1], self.cluster.bodies[sent])
 
     def test_a_wait_ends_with_a_message_or_without(self):
         queue = self.client().queue()
@@ -350,13 +350,14 @@ class ClientTest(unittest.TestCase):
         waiter = threading.Thread(target=lambda: found.append(queue.dequeue(wait_s=10)))
         waiter.start()
         self.until(lambda: self.cluster.waits())
+        sent = len(self.cluster.bodies)
         self.leader.connections[0].close()      # the wait is cancelled, and asked for again
-        self.until(lambda: len(self.cluster.bodies) >= 3)
+        self.until(lambda: len(self.cluster.bodies) >= sent + 2)
         self.client().queue().enqueue("x")
         waiter.join()
         self.assertEqual(found[0].text, "x")
         self.assertEqual(self.cluster.messages(), [])
-        first, second = self.cluster.bodies[0], self.cluster.bodies[1]
+        first, second = self.cluster.bodies[sent - 1], self.cluster.bodies[sent]
         self.assertEqual(first, second)
 
     def test_a_long_wait_is_asked_in_pieces(self):

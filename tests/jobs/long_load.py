@@ -15,6 +15,7 @@ from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 
 from raftnet.client import AsyncClient, Client, Outcome
+from raftnet.client.calls.dequeues import dequeue_once
 from tests.jobs.verdict import tick_problems
 from tests.support import launch, timelimits
 from tests.support.steadyleader import STEADY_LEADER
@@ -80,9 +81,10 @@ class LoadTest(unittest.TestCase):
 
         async def wait_and_ack():
             async with AsyncClient(self.cluster.addresses, WAIT_S) as client:
-                queue, waves = client.queue(self.queue.name), []
+                # One ack frees all waiting DEQUEUEs, but an AsyncQueue would wait with leases.
+                dequeue, waves = dequeue_once(b"jobs", 1, WAIT_S), []
                 while len(waves) * _WAVE < WAITERS:
-                    waves.append(asyncio.gather(*(queue.dequeue(WAIT_S) for _ in range(_WAVE))))
+                    waves.append(asyncio.gather(*(client._perform(dequeue) for _ in range(_WAVE))))
                     await asyncio.to_thread(
                         wait_until,
                         lambda: self.queue.describe().waiting == len(waves) * _WAVE,
@@ -97,7 +99,7 @@ class LoadTest(unittest.TestCase):
             [
                 number
                 for wave in asyncio.run(wait_and_ack())
-                for number in sorted(message.json() for message in wave)
+                for number in sorted(message.json() for (message,) in wave)
             ],
             list(range(WAITERS)),
         )

@@ -2,7 +2,8 @@
 
 - client.py, queue.py: AsyncClient and AsyncQueue; methods.py adapts the blocking methods for them.
 - consumer.py, locks.py, stream.py, watching.py: counterparts of the blocking modules.
-- runner.py runs operations; cancelled.py cleans up after cancelled calls.
+- runner.py runs operations, and dequeuing.py dequeues; cancelled.py cleans up after cancelled
+  calls.
 - links.py: the client's link to each shard, and its background tasks.
 - link.py: the shared connection to the leader; slots.py: the state of each call on it.
 - connection.py: a connection to one node; loopowner.py: the loop and process that own a link.

@@ -3,7 +3,8 @@
 A cancelled dequeue or lease stays in flight and is *parked* for PARK_S. The next call for the same
 messages *adopts* it, and gets its answer. So a loop with a timeout around each dequeue keeps its
 place among the waiting consumers, and sends nothing. If no such call comes, the wait at the node is
-ended, and any messages go back to their queue.
+ended, and any messages go back to their queue. A dequeue has several steps, and each of them can be
+parked (dequeuing.py).
 
 To end a wait, its request is sent again on a second connection, which is then half-closed. The node
 cancels the request or returns the stored reply (protocol.md, Connections). No reply is lost, other
@@ -26,9 +27,7 @@ from raftnet.client.calls.steps import OPERATION_AT, Command, follow
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.session import RESEND_S
 from raftnet.errors import NoAnswerError, RaftnetError
-from raftnet.wire import commands
 from raftnet.wire.commands import Status
-from raftnet.wire.operations import Operation
 
 PARK_S = 0.2  # how long a cancelled call can be adopted
 
@@ -77,7 +76,7 @@ class CancelledCalls:
         request = slot.request
         session = slot.session
         assert request is not None
-        takes_messages = returns.takes(request.command)
+        takes_messages = returns.gets_messages(request)
         if not takes_messages:  # the command may still be executed, but no message can be lost
             slot.request = None
         is_answered = not session.unanswered
@@ -98,13 +97,21 @@ class CancelledCalls:
 
     # --- adopting a parked call
 
+    def has_parked(self, request: Command) -> bool:
+        """Return whether a parked call has asked for the messages that `request` asks for."""
+        return any(
+            slot.request is not None and returns.can_adopt(request, slot.request)
+            for slot, _ in self.parked.values()
+        )
+
     def adopt(
         self, request: Command, limit_s: float
     ) -> tuple[CallSlot, asyncio.Future[CallSlot]] | None:
         """Find a parked call that can stand in for `request`, and return its slot and a future for
         its answer. Returns None if there is no such call.
 
-        The parked call must have its answer already, or be a wait that ends within `limit_s`.
+        The parked call must have its answer already, or be a wait with the same operation that ends
+        within `limit_s`.
         """
         # Only a dequeue or lease (`takes`) can adopt a call. It needs `marked`, the part of the
         # command that stays the same in a repeated call, which `can_adopt` compares.
@@ -121,6 +128,8 @@ class CancelledCalls:
                 future = self._link.loop.create_future()
                 slot.future = future
                 future.set_result(slot)
+            elif earlier.command[OPERATION_AT] != request.command[OPERATION_AT]:
+                continue  # its errors and its resume token would not fit `request`
             elif slot.waits and slot.deadline <= now + limit_s:
                 future = self._link.expect(slot, slot.deadline - now)
             else:
@@ -162,6 +171,9 @@ class CancelledCalls:
                 continue
             # The other call must ask for such messages (calls/returns.py).
             if other.request is None or not returns.can_adopt(other.request, slot.request):
+                continue
+            # A parked DEQUEUE may have to return a copy, so it does not replace a parked lease.
+            if returns.removes(other.request) and not returns.removes(slot.request):
                 continue
             self.parked.pop(slot.number, None)
             future.set_result(slot)  # its caller continues with this slot, which holds the reply
@@ -239,12 +251,12 @@ class CancelledCalls:
             return_commands = returns.give_back(request, payload)  # a generator of commands
             await follow(return_commands, self._run_internal)  # sends each of them
         except (RaftnetError, asyncio.CancelledError) as error:
-            if request.command[OPERATION_AT] == Operation.DEQUEUE:  # a lease expires anyway
+            if returns.removes(request):  # a lease expires anyway
                 self._report(
                     [request],
                     "removed messages that could not all be returned to the "
                     f"queue: {error or 'timed out'}",
-                    commands.decode_messages(payload),
+                    [(each.id, each.data) for each in returns.removed(request, payload)],
                 )
             if not isinstance(error, RaftnetError):
                 raise
@@ -257,7 +269,7 @@ class CancelledCalls:
         dequeues = [
             slot.request
             for slot in slots
-            if slot.request is not None and slot.request.command[OPERATION_AT] == Operation.DEQUEUE
+            if slot.request is not None and returns.removes(slot.request)
         ]
         if dequeues:
             self._report(dequeues, f"may have removed messages; if so, they are lost: {why}")
@@ -266,7 +278,8 @@ class CancelledCalls:
         self, requests: list[Command], text: str, messages: Iterable[tuple[int, bytes]] = ()
     ) -> None:
         """Call the event loop's exception handler, which logs the problem by default."""
-        queues = ", ".join(sorted({returns.queue_of(request.command) for request in requests}))
+        names = {returns.queue_of(request.marked or request.command) for request in requests}
+        queues = ", ".join(sorted(names))
         self._link.loop.call_exception_handler(
             {
                 "message": f"raftnet: a cancelled dequeue ({queues}) {text}",
@@ -292,7 +305,7 @@ class CancelledCalls:
                 continue
             if exchange.known:  # certainly not executed
                 error = NoAnswerError("the client was closed during the call", known=True)
-            elif slot.request is not None and returns.takes(slot.request.command):
+            elif slot.request is not None and returns.gets_messages(slot.request):
                 error = NoAnswerError("the client was closed during the call", known=True)
                 slot.future = None
                 self._park(slot)

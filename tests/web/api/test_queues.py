@@ -11,6 +11,7 @@ from raftnet.client.aio.queue import AsyncQueue
 from raftnet.errors import ErrorCode, NoAnswerError
 from raftnet.web.api import answers, delivery
 from raftnet.web.http.messages import Problem, json_line
+from raftnet.wire import requests
 from tests.client.fakenode import SILENT_AFTER, Refuse
 from tests.web.api.asking import LIMIT_S, ApiCase
 
@@ -104,6 +105,19 @@ class MessagesTest(ApiCase):
         answer = await self.post("/queues/jobs/take?count=2")
         self.assertEqual([each["text"] for each in answer.json], ["a", "b"])
         self.assertEqual((await self.get("/queues/jobs", accept=JSON)).json["leased"], 0)
+
+    async def test_a_message_stays_as_it_was_if_a_waiting_take_is_cancelled(self) -> None:
+        waiting = asyncio.create_task(self.post("/queues/jobs/take?wait=30s"))
+        while not self.cluster.waits():
+            await asyncio.sleep(0.001)
+        queue = self.client.queue("jobs")
+        enqueue = queue.enqueue_command(["a"], group="ada", keep_s=60)
+        self.cluster.apply(requests.encode_request(requests.NO_SESSION, 1, 0, [enqueue]))
+        waiting.cancel()
+        await asyncio.wait([waiting])
+        (message,) = await queue.lease(60, wait_s=30)
+        self.assertEqual((message.id, message.group, message.deliveries), (1, "ada", 1))
+        self.assertEqual(await queue.job(1).state(), "pending")
 
     async def test_a_wait(self) -> None:
         waiting = asyncio.create_task(self.post("/queues/jobs/take?wait=30s"))

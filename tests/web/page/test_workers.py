@@ -8,6 +8,7 @@ from unittest import mock
 from urllib.parse import quote, unquote_to_bytes
 
 from raftnet.client.aio.client import AsyncClient
+from raftnet.client.calls.dequeues import dequeue_once
 from raftnet.localcluster.processes import LocalCluster
 from raftnet.web.observer.observer import Observer
 from raftnet.web.page import keys, workers
@@ -127,8 +128,8 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
         await self.wait_at(
             "a/idle",
             idle.lease(600, wait_s=60, consumer="lazy"),
-            idle.dequeue(wait_s=60),
-            idle.dequeue(wait_s=60),
+            self.client._perform(dequeue_once(b"a/idle", 1, 60)),  # as a blocking client waits
+            self.client._perform(dequeue_once(b"a/idle", 1, 60)),
             idle.lease(600, wait_s=60),
         )
         before = (await self.client.leader_status()).last_index
