@@ -155,12 +155,14 @@ class ClientBase:
     @property
     def store_endpoint(self) -> Endpoint:
         """Like `endpoint`, but with what the client has learned since: all `known_nodes`, and the
-        current `shard_map`. Prefer it if the first addresses, or some shards, may be down when the
-        new client starts. With `redirect=False`, this is the same as `endpoint`."""
+        cluster's id or the current `shard_map`. Prefer it if the first addresses, or some shards,
+        may be down when the new client starts. With `redirect=False`, it equals `endpoint`."""
         if not self.endpoint.redirect:
             return self.endpoint
-        # The field `store` holds the shard map and its age.
-        return dataclasses.replace(self.endpoint.at(self.known_nodes), store=self._routes.store)
+        endpoint = self.endpoint.at(self.known_nodes)
+        if map_and_age := self._routes.store:
+            return dataclasses.replace(endpoint, store=map_and_age)
+        return dataclasses.replace(endpoint, cluster_id=self._nodes.cluster_id)
 
     @property
     def shard_map(self) -> ShardMap | None:

@@ -12,15 +12,18 @@ SHARDING_AT = 3  # the offset of the Sharding byte in the body of a HELLO_REPLY
 
 
 class Sharding(IntEnum):
-    """Whether the cluster is a shard, in a node's HELLO_REPLY to a client."""
+    """The kind of a node's cluster, in its HELLO_REPLY to a client: a shard, or else whether the
+    node is its only member."""
 
     NO = 0
     SHARD = 1
     UNKNOWN = 2  # the node has not applied its log since it started
+    LONE = 3  # no shard, and the node is the only member
+    UNUSED = 4  # the same, and it has never stored anything; or it is about to found such a cluster
 
 
 def sharding_of(body: bytes) -> int:
-    """Return the byte of a HELLO_REPLY that says whether the cluster is a shard: a Sharding."""
+    """Return the byte of a HELLO_REPLY that has the kind of the cluster: a Sharding."""
     return int.from_bytes(body[SHARDING_AT : SHARDING_AT + 1])
 
 

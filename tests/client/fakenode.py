@@ -39,6 +39,7 @@ from raftnet.machine.machine import Machine
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
+from raftnet.wire.greeting import SHARDING_AT, Sharding
 from raftnet.wire.memory import MemoryUse, encode_memory_reply
 from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.snapshots import (Part, Taken, decode_read_snapshot, decode_take_snapshot,
@@ -65,6 +66,7 @@ class FakeCluster:
 
     def __init__(self, cluster_id: bytes = b"c" * 16):
         self.cluster_id = cluster_id
+        self.kind = Sharding.NO             # what its nodes say in their greetings
         self.leader = ""                    # an address
         self.names: dict[str, str] = {}     # address -> how that node calls itself, where not so
         self.lock = threading.RLock()
@@ -289,7 +291,9 @@ class _Connection:
         if kind == Kind.HELLO:
             hello = requests.Hello(requests.ROLE_PEER, self.cluster.cluster_id, 7,
                                    address=self.cluster.name(self.node.address))
-            self.answer(Kind.HELLO_REPLY, request_id, requests.encode_hello(hello))
+            reply = bytearray(requests.encode_hello(hello))
+            reply[SHARDING_AT] = self.cluster.kind
+            self.answer(Kind.HELLO_REPLY, request_id, bytes(reply))
             return True
         if kind in self.node.handlers:
             return self._perform(request_id, self.node.handlers[kind](body))

@@ -151,6 +151,11 @@ class ThreeShardsTest(Case):
 
     def test_other_clusters_and_stores_are_strangers(self):
         with clusters_of(2) as (other, its_second):
+            self.connect([*other.addresses, *self.servers[::-1]]).kv_put(
+                "1/key", "past an empty node"
+            )
+            self.assertEqual(self.client.kv_get("1/key").value, b"past an empty node")
+            self.connect(other.addresses).kv_put("own", "v")
             for is_store in (False, True):
                 if is_store:
                     shards.add(self.connect(other.addresses), its_second.addresses)

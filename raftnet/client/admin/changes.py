@@ -114,6 +114,7 @@ class Changes:
         """Have the node at `address` taken in; see Client.add."""
         address = format_address(*parse_address(address))
         deadline, self._named = clock() + self._timeout_s, [address]
+        self._nodes.takes_first_cluster = True
         leader = self._leader(deadline)
         deadline += self._timeouts.extra_s
         asked = self._endpoint.only(address)
@@ -186,6 +187,7 @@ class Changes:
             raise MalformedError("the list of members must have at least one address and no "
                                  "duplicates")
         names, self._named = ", ".join(wanted), wanted
+        self._nodes.takes_first_cluster = True
         index, _ = self._perform(
             joining.CHANGE_SET, wanted,
             lambda s, _: sorted(s.target) == wanted or _are_members(s, wanted),

@@ -153,6 +153,7 @@ def _where(store: Store, names: list[bytes]) -> Steps[list[int]]:
 
 def add(client: Any, addresses: list[str]) -> tuple[int, list[str]]:
     """Add a shard. Returns its number, and a line about each shard that did not get the new map."""
+    client._nodes.takes_first_cluster = True  # its servers may include the new shard's nodes
     store = _store(client)
     number = client._perform(store.add(addresses))
     return number, store.unsynced()

@@ -14,10 +14,11 @@ import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING, cast
 
-from raftnet.client.aio.dialling import run_race
+from raftnet.client.aio.dialling import run_choice, run_race
 from raftnet.client.blocking.sockets import Dial
 from raftnet.client.core import authentication
 from raftnet.client.core.authentication import Frame
+from raftnet.client.core.choice import ClusterChoice
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.exchange import Read, refused_by
@@ -28,6 +29,7 @@ from raftnet.errors import (
     MalformedError,
     NoAnswerError,
     PinError,
+    RaftnetError,
     RefusedError,
 )
 from raftnet.wire.auth import ROOT_GRANT
@@ -261,16 +263,35 @@ async def dial(endpoint: Endpoint, limit_s: float, race: Race | None = None) -> 
         race = Race(endpoint.address, dial_s=math.inf)
     async with _within(limit_s):
         won = await run_race(race, endpoint)
-        connection = AsyncConnection(race.address, won)
-        try:
-            await asyncio.get_running_loop().create_connection(lambda: connection, sock=won.socket)
-            await connection._greet(endpoint.only(race.address), won.sent_at, race.greeting_s)
-        except BaseException:
-            connection.close()
-            if connection._transport is None:  # no transport owns the socket yet
-                won.socket.close()
-            raise
+        return await _greet_winner(endpoint, race, won)
+
+
+async def _greet_winner(endpoint: Endpoint, race: Race, won: Dial) -> AsyncConnection:
+    """Finish the greeting on the dial that has won the race, and return its connection."""
+    connection = AsyncConnection(race.address, won)
+    try:
+        await asyncio.get_running_loop().create_connection(lambda: connection, sock=won.socket)
+        await connection._greet(endpoint.only(race.address), won.sent_at, race.greeting_s)
+    except BaseException:
+        connection.close()
+        if connection._transport is None:  # no transport owns the socket yet
+            won.socket.close()
+        raise
     return connection
+
+
+async def greet_others(choice: ClusterChoice, endpoint: Endpoint) -> None:
+    """Greet the nodes at the other addresses of a choice, and tell it what they answer."""
+
+    async def greet(won: Dial) -> None:
+        with contextlib.suppress(
+            OSError, RaftnetError
+        ):  # the client could not use that node anyway
+            connection = await _greet_winner(endpoint, choice, won)
+            connection.close()
+            choice.greeted(connection)
+
+    await run_choice(choice, endpoint, greet)
 
 
 async def _dial_until_token_is_known(endpoint: Endpoint, deadline: float) -> AsyncConnection:

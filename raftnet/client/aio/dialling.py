@@ -10,9 +10,11 @@ Only the event loop's `sock_` methods are used, because Windows's loop has no `a
 import asyncio
 import math
 import socket
+from collections.abc import Awaitable, Callable
 
 from raftnet.client.blocking.lookups import numeric_infos
 from raftnet.client.blocking.sockets import Dial
+from raftnet.client.core.choice import ClusterChoice
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.networkerrors import NO_ANSWER
@@ -38,6 +40,27 @@ async def run_race(race: Race, endpoint: Endpoint) -> Dial:
     finally:
         attempts.close()
         race.end(clock())
+
+
+async def run_choice(
+    choice: ClusterChoice, endpoint: Endpoint, greet: Callable[[Dial], Awaitable[None]]
+) -> None:
+    """Run the dials of a choice until it is over. `greet` gets each dial that a node has answered,
+    and must close its socket."""
+    attempts = _Attempts(choice, endpoint)
+    try:
+        while True:
+            attempts.start_due()
+            wait_s = choice.next_wait_s(clock())
+            if choice.is_over:
+                return
+            if dial := await attempts.wait(wait_s):
+                await greet(dial)
+    except asyncio.CancelledError:
+        await attempts.cancel()  # the program may close its event loop next
+        raise
+    finally:
+        attempts.close()
 
 
 class _Attempts:
@@ -106,7 +129,8 @@ class _Attempts:
     async def wait(self, seconds: float) -> Dial | None:
         """Wait for at most `seconds` until an attempt begins or ends. Returns the winner's dial, or
         None if there is no winner yet."""
-        self._changed.clear()
+        if not any(task.done() for task in self._tasks.values()):
+            self._changed.clear()
         timer = None
         if seconds < math.inf:
             timer = self._loop.call_later(max(0.0, seconds), self._changed.set)

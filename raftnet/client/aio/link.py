@@ -20,12 +20,13 @@ import contextlib
 import math
 from collections.abc import Callable
 
-from raftnet.client.aio.connection import AsyncConnection, ask_node, ask_on, dial
+from raftnet.client.aio.connection import AsyncConnection, ask_node, ask_on, dial, greet_others
 from raftnet.client.aio.loopowner import LoopOwner
 from raftnet.client.aio.slots import SLOT_MASK, CallSlot, SlotPool
 from raftnet.client.aio.turns import Turns
 from raftnet.client.core.authentication import Frame, revocation
 from raftnet.client.core.bursts import WAIT_SHARE, no_turn_error
+from raftnet.client.core.choice import ClusterChoice, needs_choice
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.exchange import Exchange, Read
 from raftnet.client.core.leadersearch import FailureState, LeaderSearch, permanent_error
@@ -512,7 +513,9 @@ class AsyncLink(LoopOwner, SlotPool):
         try:
             connection = await dial(self.nodes.endpoint, math.inf, race)  # the race has the limits
             wrong_node_error = None
-            if search.shards.wants_map(connection):  # a shard's node: read the map of shards first
+            if needs_choice(race, connection):
+                wrong_node_error = await self._choose_cluster(race, connection)
+            if wrong_node_error is None and search.shards.wants_map(connection):  # a shard's node
                 read = Read(Kind.READ, LOCAL_MAP, Kind.READ_REPLY, PROBE_ID)
                 read_limit_s = max(dial_limit_s, ROUND_TRIPS * connection.round_trip_s)
                 await ask_on(connection, read, read_limit_s)
@@ -534,6 +537,9 @@ class AsyncLink(LoopOwner, SlotPool):
         except RefusedError as error:
             if connection is not None:
                 connection.close()
+            if empty_node_error := search.empty_node(race.address, error):
+                self._pause_s = search.failed(race.address, empty_node_error, clock())
+                return
             has_other_address_won = race.retry_first()
             if has_other_address_won:  # dial the first address next, without a pause
                 return
@@ -549,6 +555,20 @@ class AsyncLink(LoopOwner, SlotPool):
             self._pause_s = search.failed(race.address, wrong_node_error, clock())
             return
         self._use_connection(connection)
+
+    async def _choose_cluster(
+        self, race: LeaderRace, connection: AsyncConnection
+    ) -> FrameError | None:
+        """Greet the other addresses, and return the result of `ClusterChoice.decide`."""
+        now = clock()
+        deadline = min((slot.deadline for slot in self.in_flight.values()), default=math.inf)
+        choice = ClusterChoice(race, connection, now, deadline - now)
+        try:
+            await greet_others(choice, self.nodes.endpoint)
+        except BaseException:
+            connection.close()
+            raise
+        return choice.decide()
 
     def _use_connection(self, connection: AsyncConnection) -> None:
         """Make a newly opened connection the link's own, and start to receive its frames."""

@@ -13,16 +13,18 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from raftnet.client.blocking.dialling import run_race
+from raftnet.client.blocking.dialling import run_choice, run_race
+from raftnet.client.blocking.sockets import Dial
 from raftnet.client.core import authentication
+from raftnet.client.core.choice import ClusterChoice
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
-from raftnet.client.core.networkerrors import NO_ANSWER
+from raftnet.client.core.networkerrors import NO_ANSWER, is_foreign
 from raftnet.client.core.race import Race
-from raftnet.errors import PinError
+from raftnet.errors import PinError, RaftnetError
 from raftnet.wire.auth import ROOT_GRANT, Role
 from raftnet.wire.frames import FrameReader
-from raftnet.wire.greeting import sharding_of
+from raftnet.wire.greeting import Sharding, sharding_of
 from raftnet.wire.requests import NO_CLUSTER
 
 if TYPE_CHECKING:
@@ -47,11 +49,12 @@ class Connection:
 
     With a credential, a TLS handshake comes first, and has as much time as the greeting. The errors
     of core/authentication.py are raised too. Without `greets`, no HELLO is sent. With a `race`, the
-    connection goes to its winner, and `dial_s` is the race's.
+    connection goes to its winner, and `dial_s` is the race's; with `won` too, that race has been
+    run already.
     """
 
     def __init__(self, endpoint: Endpoint, deadline: float, dial_s: float | None = None,
-                 greets: bool = True, race: Race | None = None):
+                 greets: bool = True, race: Race | None = None, won: Dial | None = None):
         self.round_trip_s = 0.0
         self.cluster_id = NO_CLUSTER
         self.name = ""                  # how the node calls itself: its address for other nodes
@@ -70,7 +73,7 @@ class Connection:
         self._early: list[tuple[int, int, bytes]] = []  # frames that came with the greeting
         self._wakes: list[socket.socket] = []           # see `woken_by`
         race = race or Race(endpoint.address, math.inf if dial_s is None else dial_s)
-        dial = run_race(race, endpoint, deadline, greets)
+        dial = won or run_race(race, endpoint, deadline, greets)
         self._socket = dial.socket
         try:
             self.address = race.address
@@ -110,7 +113,7 @@ class Connection:
             node = authentication.read_hello(endpoint, frame)
             self.cluster_id, self.name = node.cluster_id, node.address
             self.sharding = sharding_of(frame[2])
-            self.reads_first |= self.sharding != 0
+            self.reads_first |= self.sharding in (Sharding.SHARD, Sharding.UNKNOWN)
 
     def _next_frame(self, deadline: float) -> tuple[int, int, bytes]:
         received: list[tuple[int, int, bytes]] = []
@@ -271,6 +274,20 @@ def dial_patiently(endpoint: Endpoint, deadline: float, dial_s: float | None = N
             if not authentication.has_time_to_redial(began, clock(), last_try):
                 raise
         time.sleep(authentication.REDIAL_S)
+
+
+def greet_others(choice: ClusterChoice, endpoint: Endpoint, deadline: float) -> None:
+    """Greet the nodes at the other addresses of a choice, and tell it what they answer."""
+    def greet(won: Dial) -> None:
+        try:
+            connection = Connection(endpoint, deadline, race=choice, won=won)
+        except (OSError, RaftnetError) as error:    # the client could not use that node anyway
+            if is_foreign(error):
+                raise
+        else:
+            connection.close()
+            choice.greeted(connection)
+    run_choice(choice, endpoint, deadline, greet)
 
 
 def open_socket(endpoint: Endpoint, deadline: float) -> "tuple[socket.socket, Tls | None]":

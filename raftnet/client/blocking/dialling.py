@@ -11,10 +11,11 @@ import math
 import os
 import select
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from raftnet.client.blocking.lookups import LookUp, look_up, numeric_infos
 from raftnet.client.blocking.sockets import Dial
+from raftnet.client.core.choice import ClusterChoice
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.networkerrors import NO_ANSWER, is_foreign
@@ -44,6 +45,24 @@ def run_race(race: Race, endpoint: Endpoint, deadline: float, greets: bool = Tru
     finally:
         attempts.close()
         race.end(clock())
+
+
+def run_choice(
+    choice: ClusterChoice, endpoint: Endpoint, deadline: float, greet: Callable[[Dial], None]
+) -> None:
+    """Run the dials of a choice until it is over, or until the deadline. `greet` gets each dial
+    that a node has answered, and must close its socket."""
+    attempts = _Attempts(choice, endpoint, greets=True)
+    try:
+        while (now := clock()) < deadline:
+            attempts.start_due()
+            wait_s = min(choice.next_wait_s(now), deadline - now)
+            if choice.is_over:
+                return
+            if dial := attempts.wait(wait_s):
+                greet(dial)
+    finally:
+        attempts.close()
 
 
 class _Attempts:

@@ -11,9 +11,10 @@ import math
 import time
 from collections.abc import Sequence
 
-from raftnet.client.blocking.connection import Connection, dial_patiently
+from raftnet.client.blocking.connection import Connection, dial_patiently, greet_others
 from raftnet.client.core import silences
 from raftnet.client.core.authentication import revocation
+from raftnet.client.core.choice import ClusterChoice, needs_choice
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.exchange import Read, refused_by
@@ -275,6 +276,16 @@ class Link:
             raise
         return self.search.shards.take_map(connection, read.answer)
 
+    def _choose_cluster(self, race: LeaderRace, connection: Connection,
+                        deadline: float) -> FrameError | None:
+        choice = ClusterChoice(race, connection, clock(), deadline - clock())
+        try:
+            greet_others(choice, self.nodes.endpoint, deadline)
+        except BaseException:
+            connection.close()
+            raise
+        return choice.decide()
+
     def _connect(self, exchange, deadline: float) -> bool:
         search, connection = self.search, None
         race = LeaderRace(search, clock())
@@ -285,7 +296,9 @@ class Link:
         try:
             connection = Connection(self.nodes.endpoint, deadline, race=race)
             stranger = None
-            if search.shards.wants_map(connection):
+            if needs_choice(race, connection):
+                stranger = self._choose_cluster(race, connection, deadline)
+            if stranger is None and search.shards.wants_map(connection):
                 limit_s = max(dial_s, ROUND_TRIPS * connection.round_trip_s)
                 stranger = self._read_map(connection, min(deadline, clock() + limit_s))
             stranger = stranger or search.stranger(connection)
@@ -301,6 +314,9 @@ class Link:
         except RefusedError as error:
             if connection is not None:
                 connection.close()
+            if empty := search.empty_node(race.address, error):
+                self._pause(search.failed(race.address, empty, clock(), deadline), deadline)
+                return False
             if race.retry_first():
                 return False
             if connection is not None:

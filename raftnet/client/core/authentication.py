@@ -45,6 +45,10 @@ class TokenNeededError(PinError):
     """A node refuses plain connections. As after any PinError, other nodes may still work."""
 
 
+class EmptyNodeError(RefusedError):
+    """A lone node that has never stored anything does not know the token. Other nodes may."""
+
+
 def start_tls(endpoint: Endpoint) -> Tls | None:
     """Return the client's end of a new connection, or None if the endpoint has no credential."""
     if not endpoint.credentials:
@@ -75,6 +79,8 @@ def read_grant(address: str, frame: Frame) -> auth.Grant:
             if auth.EXPIRED_HERE in text:
                 raise ExpiredHereError(leader, text)
             raise TokenTooNewError(leader)
+        if auth.EMPTY_NODE in text:
+            raise EmptyNodeError(code, f"{address}: {text}")
         raise RefusedError(code, f"{address}: {text}", leader or None)
     if kind != Kind.AUTH_REPLY:
         raise FrameError(f"{address} replied to AUTH with an unexpected frame of kind {kind}")

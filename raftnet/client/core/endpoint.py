@@ -17,6 +17,7 @@ from raftnet.input.redaction import hide_tokens
 from raftnet.security import SECRET_VARIABLE
 from raftnet.security.credentials import Credential, is_url, read_url
 from raftnet.wire import greeting
+from raftnet.wire.requests import NO_CLUSTER
 
 SecretFiles = str | os.PathLike[str] | Iterable[str | os.PathLike[str]] | None
 URL_VARIABLE = "RAFTNET_URL"
@@ -42,6 +43,7 @@ class Endpoint:
         files (`secret=`) instead of a URL. They are needed to create tokens.
     `store`: if the data is split into shards, the client's map of them and its age in seconds. It
         saves a new client from asking for the map, provided that the map lists one of `servers`.
+    `cluster_id`: the id of the only cluster that a new client may use, or zeros for no such limit.
     """
 
     servers: tuple[str, ...]
@@ -49,6 +51,7 @@ class Endpoint:
     credentials: tuple[Credential, ...] = ()
     secret_keys: tuple[bytes, ...] = field(default=(), repr=False, compare=False)
     store: tuple[Any, float] | None = field(default=None, repr=False, compare=False)
+    cluster_id: bytes = field(default=NO_CLUSTER, repr=False, compare=False)
 
     @property
     def secret_key(self) -> bytes:
@@ -68,11 +71,11 @@ class Endpoint:
         `servers` is a single string."""
         if isinstance(servers, str | bytes):
             raise MalformedError("servers must be a list of addresses, not a single string")
-        return replace(self, servers=tuple(servers), redirect=True)
+        return replace(self, servers=tuple(servers), redirect=True, cluster_id=NO_CLUSTER)
 
     def only(self, address: str) -> Self:
         """Return a copy that connects only to this node, and follows no redirect to the leader."""
-        return replace(self, servers=(address,), redirect=False)
+        return replace(self, servers=(address,), redirect=False, cluster_id=NO_CLUSTER)
 
     def greeting(self) -> bytes:
         """Return the encoded protocol frames with which a client greets a node. They are the first

@@ -16,9 +16,12 @@ An *exchange* is a request in flight. Its outcome is `known` if it was certainly
 import math
 import random
 from collections import deque
+from collections.abc import Hashable
 from typing import NamedTuple
 
+from raftnet.client.core import silences
 from raftnet.client.core.authentication import (
+    EmptyNodeError,
     ExpiredHereError,
     TokenTooNewError,
     mismatch,
@@ -38,6 +41,7 @@ from raftnet.errors import (
     RefusedError,
 )
 from raftnet.wire import requests
+from raftnet.wire.greeting import Sharding
 from raftnet.wire.requests import NO_CLUSTER
 
 PAUSE_S_MIN = 0.002  # between two tries
@@ -56,9 +60,9 @@ _CODES_WITH_ADVICE = (
 _MEANING = {int(code): text for code, text in ERROR_MEANING.items()}
 
 
-class _OtherShardError(FrameError):
-    """The node belongs to another shard. That is no reason for the outage of the link's own shard,
-    so it does not replace an earlier problem in error texts."""
+class _BystanderError(FrameError):
+    """The node belongs to another shard, or is empty. That is no reason for the outage of the link's
+    own cluster, so it does not replace an earlier problem in error texts."""
 
 
 class Step(NamedTuple):
@@ -71,13 +75,14 @@ class Step(NamedTuple):
 class FailureState:
     """The failures since the last answer. They decide the back-off and the text of an error."""
 
-    __slots__ = ("disk_full", "expiry", "leaderless", "mismatch", "problem", "since")
+    __slots__ = ("disk_full", "expiry", "leaderless", "mismatch", "passed_over", "problem", "since")
 
     def __init__(self) -> None:
         self.since: float | None = None  # when the first failure happened
         self.problem = ""  # describes the newest failure, for the text of a NoAnswerError
         self.disk_full = False  # whether the newest refusal was DISK_FULL
         self.leaderless = ""  # the address of a running node that has no leader
+        self.passed_over = ""  # the address of an empty node, which is not in the client's cluster
         self.mismatch = ""  # describes a node with another secret, which may be the leader
         self.expiry = ""  # describes a follower by whose clock the token has expired
 
@@ -198,12 +203,17 @@ class LeaderSearch:
         self.trouble = FailureState()
         self.is_healthy = True  # nothing went wrong since the last answer
         self.target: str | None = None  # the address to dial next, as after a redirect
+        # About the winner of the latest race: its IP address and port, and whether its host name
+        # has further IP addresses.
+        self.socket_address: Hashable = None
+        self.name_has_several_ips = False
         self._dials: deque[float] = deque(maxlen=DIALS_MAX)  # times of the latest dials
         self._nodes_tried_since_pause = 0  # failures and redirects since the last pause
         self._has_reported_unreachable = False  # whether the program was told of this outage
         self._connected_at = 0.0  # when the connection was made
         # By address: the type of the last dial's error. A successful dial clears it.
         self._failed_dials: dict[str, type[Exception]] = {}
+        self._failed_winners: set[Hashable] = set()  # the socket addresses of those that answered
 
     def answered(self) -> None:
         """Reset the failure state after an answer."""
@@ -215,7 +225,11 @@ class LeaderSearch:
         """Make the next attempt count as the first. The last problem is kept for error texts."""
         self.trouble.since = None
         self._nodes_tried_since_pause = 0
+        self._forget_failed_dials()
+
+    def _forget_failed_dials(self) -> None:
         self._failed_dials.clear()
+        self._failed_winners.clear()
 
     def outage_s(self, now: float) -> float:
         """Return the time since the first failure after the last answer."""
@@ -224,6 +238,11 @@ class LeaderSearch:
         return now - self.trouble.since
 
     # --- dialling
+
+    @property
+    def has_alternative(self) -> bool:
+        """Whether the link could dial something else than the winner of the latest race."""
+        return self.redirect and (self.name_has_several_ips or not self.nodes.only_one)
 
     def next_address(self) -> str:
         """Return the address to dial next: the target of the last redirect, which is used only
@@ -255,7 +274,7 @@ class LeaderSearch:
         """
         failures = self._failed_dials
         addresses = {*self.nodes.servers, *self.nodes.learned}
-        failures[address] = type(error)
+        has_tried_all = self._note_failed_dial(address, error)
         if isinstance(error, PinError):  # the node's secret does not match the client's
             self.trouble.mismatch = str(mismatch(address, error))
         elif isinstance(error, ExpiredHereError):  # by this follower's clock, the token has expired
@@ -264,28 +283,40 @@ class LeaderSearch:
                 failures.get(node) is ExpiredHereError for node in addresses
             )
             if is_expired_everywhere and not self.redirect:
-                failures.clear()
+                self._forget_failed_dials()
                 return error.refusal(address)
-        if not self._is_secret_wrong(addresses, dial_s):
+        if not has_tried_all or not self._is_secret_wrong(addresses, dial_s):
             return None
-        failures.clear()
+        self._forget_failed_dials()
         return RefusedError(ErrorCode.UNAUTHENTICATED, self.trouble.mismatch)
+
+    def _note_failed_dial(self, address: str, error: Exception) -> bool:
+        """Record the error of a dial, and return whether every known node has been tried in vain.
+
+        The IP addresses of a host name take turns, so they have all been tried once one of them
+        answers for the second time.
+        """
+        self._failed_dials[address] = type(error)
+        winner = self.socket_address
+        if winner is not None and self.name_has_several_ips and winner not in self._failed_winners:
+            self._failed_winners.add(winner)
+            return False
+        return {*self.nodes.servers, *self.nodes.learned} <= self._failed_dials.keys()
 
     def _is_secret_wrong(self, addresses: set[str], dial_s: float) -> bool:
         """Return whether the failed dials show that the client has the wrong secret for these
         nodes.
 
-        Every node must have been tried, and at least one must have another secret (PinError). The
-        result is False if some node has the right secret, but does not know the token yet.
-        Otherwise it is True if most nodes have another secret.
+        At least one node must have another secret (PinError). The result is False if some node has
+        the right secret, but does not know the token yet. Otherwise it is True if most nodes have
+        another secret.
 
         If only a minority has another secret, the client gives up only if no node has ever let it
         in, and no node may just have been slow. `dial_s` is the time limit that the dial had.
         """
         failures = self._failed_dials
         mismatched = {address for address, kind in failures.items() if issubclass(kind, PinError)}
-        has_tried_all = addresses <= failures.keys()
-        if not mismatched or not has_tried_all:
+        if not mismatched:
             return False
         if any(issubclass(kind, TokenTooNewError) for kind in failures.values()):
             return False  # that node has the right secret, and may learn the token soon
@@ -323,7 +354,8 @@ class LeaderSearch:
         # not cut short by the call's deadline.
         had_enough_time = now < deadline and self.nodes.timeouts.is_long(dial_s)
         is_conclusive = had_enough_time or not isinstance(error, TimeoutError)
-        if are_all_unreachable and is_conclusive:
+        has_untried_ips = self.socket_address is not None and self.name_has_several_ips
+        if are_all_unreachable and is_conclusive and not has_untried_ips:
             self._report_unreachable(now, deadline)
         return self.failed(address, error, now, deadline)
 
@@ -341,13 +373,17 @@ class LeaderSearch:
     def stranger(self, met: Greeted) -> FrameError | None:
         """Return an error if the node on the new connection `met` is not in the client's cluster.
 
-        The link then tries another node. Returns None if the node is in the cluster, or has no
-        cluster yet. Raises RefusedError if the list of servers is wrong: the user gave this
-        address, and its node is in an unrelated cluster.
+        The link then tries another node. Returns None if the node is in the cluster, or waits to
+        join one. Raises RefusedError if the list of servers is wrong: the user gave this address,
+        and its node is in an unrelated cluster. An empty node is passed over instead (choice.py).
         """
         nodes = self.nodes
         cluster_id = met.cluster_id
+        is_empty = met.sharding == Sharding.UNUSED
         if cluster_id == NO_CLUSTER:
+            # By the time that a request arrives, this node may serve a cluster of its own.
+            if is_empty and self.redirect:
+                return self._pass_over(met.address, "is about to create a new cluster")
             return None
         expected_id = nodes.pin(cluster_id)  # the first cluster that the client has met
         if cluster_id == expected_id:
@@ -355,7 +391,9 @@ class LeaderSearch:
         # The node may be in another shard of the same store, or still be starting. It is then of no
         # use to this link, but the list of servers is not wrong.
         if explanation := self.shards.excuse(met):
-            return _OtherShardError(explanation)
+            return _BystanderError(explanation)
+        if is_empty and self._may_be_elsewhere:
+            return self._pass_over(met.address, "is an empty node outside this client's cluster")
         problem = (
             f"{met.address} belongs to cluster {cluster_id.hex()}, but this client was "
             f"connected to cluster {expected_id.hex()}"
@@ -367,6 +405,28 @@ class LeaderSearch:
             return FrameError(problem)
         raise RefusedError(ErrorCode.WRONG_CLUSTER, f"{problem}: check the list of servers")
 
+    def empty_node(self, address: str, refusal: RefusedError) -> FrameError | None:
+        """Return an error if the node at `address` has refused the token only because it is empty,
+        and the link should try another node. Returns None if the refusal is final."""
+        if not isinstance(refusal, EmptyNodeError) or not self._may_be_elsewhere:
+            return None
+        has_tried_all = self._note_failed_dial(address, refusal)
+        if has_tried_all and self.nodes.cluster_id == NO_CLUSTER:
+            self._forget_failed_dials()
+            return None
+        return self._pass_over(address, "is an empty node that does not know the token")
+
+    @property
+    def _may_be_elsewhere(self) -> bool:
+        """Whether the client's cluster may be at another address than the winner of the latest
+        race. It is not if its only node was there."""
+        return self.has_alternative and self.socket_address != self.nodes.lone_at
+
+    def _pass_over(self, address: str, why: str) -> FrameError:
+        """Return the error for an empty node, and keep that node out of the next races."""
+        self.trouble.passed_over = address
+        return _BystanderError(f"{address} {why}")
+
     def arrived(self, met: Greeted, now: float) -> None:
         """Record that the link has connected to a node. `met` is the new connection."""
         nodes = self.nodes
@@ -374,8 +434,12 @@ class LeaderSearch:
         nodes.timeouts.sampled(met.address, met.round_trip_s, now)
         nodes.timeouts.greeted(met.round_trip_s)
         nodes.reached(met.address, met.name)  # `name` is the address by which it calls itself
+        if met.sharding in (Sharding.LONE, Sharding.UNUSED):
+            nodes.lone_at = self.socket_address
+        elif met.sharding != Sharding.UNKNOWN:
+            nodes.lone_at = None
         self._connected_at = now
-        self._failed_dials.clear()
+        self._forget_failed_dials()
 
     # --- reacting to failures
 
@@ -402,10 +466,9 @@ class LeaderSearch:
         if address not in text:
             text = f"{address}: {text}"
         # Keep the earlier problem if this error does not explain the outage. After the deadline,
-        # the cause is the call's own time limit. And a node of another shard was just the wrong
-        # one.
+        # the cause is the call's own time limit. And a bystander was just the wrong node.
         in_time = now < deadline
-        explains_outage = in_time and not isinstance(error, _OtherShardError)
+        explains_outage = in_time and not isinstance(error, _BystanderError)
         if explains_outage or not self.trouble.problem:
             self.trouble.problem = text
         # A node that has failed is no longer reported as running without a leader.
@@ -413,7 +476,7 @@ class LeaderSearch:
         if in_time and address == leaderless_address:
             self.trouble.leaderless = ""
         nodes = self.nodes
-        nodes.left(address, now)  # marks the node, so that the others are dialled first
+        self._leave(address, now)
         # Other nodes may still name it as the leader. `avoid` ignores such redirects for a while.
         if isinstance(error, TimeoutError):
             if in_time:
@@ -427,8 +490,7 @@ class LeaderSearch:
         """Decide what to do after the node at `address` said that it is not the leader.
 
         `leader` is the leader that the node named, or "". The link goes to that leader, tries
-        another node, or stays and asks this node again after a pause. `nodes.left` marks a node
-        that the link leaves, so that the others are dialled first.
+        another node, or stays and asks this node again after a pause.
         """
         nodes = self.nodes
         self.is_healthy = False
@@ -437,7 +499,7 @@ class LeaderSearch:
             leader_address = nodes.way_to(leader)  # differs from `leader` behind a mapped port
             if leader_address != address:
                 if not nodes.is_avoided(leader_address, now):
-                    nodes.left(address, now)
+                    self._leave(address, now)
                     if nodes.redirected is not None:  # the program's callback, as for a log
                         nodes.redirected(
                             f"{address} is not the leader; redirecting to {leader_address}"
@@ -448,16 +510,22 @@ class LeaderSearch:
                 # The leader's address has just failed. But behind a mapped port, the leader may be
                 # one of the given servers that has never been reached, so try those.
                 if nodes.has_unidentified_server(now):
-                    nodes.left(address, now)
+                    self._leave(address, now)
                     return Step(leaves=True, pause_s=self._pause_before_next_node(now))
 
         # No leader can be dialled. Wait here, but not for long: this node may itself be cut off.
         pause_s = self.pause_s(now)
         stay_s = max(STAY_S, 2 * nodes.timeouts.round_trip_s(address))
         if now - self._connected_at > stay_s:
-            nodes.left(address, now)
+            self._leave(address, now)
             return Step(leaves=True, pause_s=pause_s)
         return Step(leaves=False, pause_s=pause_s)
+
+    def _leave(self, address: str, now: float) -> None:
+        """Mark a node and its IP address, so that the others are dialled first."""
+        self.nodes.left(address, now)
+        if self.socket_address is not None and self.name_has_several_ips:
+            silences.note(self.nodes.socket_left_at, self.socket_address, now)
 
     def _pause_before_next_node(self, now: float) -> float:
         """Count a switch to another node, and return the seconds to pause before it. That is 0.0

@@ -13,7 +13,7 @@ reply on a connection, shows which name belongs to which address.
 """
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from typing import Any
 
 from raftnet.client.core.endpoint import Endpoint
@@ -66,6 +66,13 @@ class Nodes:
         # The id of the first cluster seen, under the only key "cluster". It is in a dict so that
         # the method `pin` can set it atomically.
         self._cluster_id_cell: dict[str, bytes] = {}
+        if endpoint.cluster_id != NO_CLUSTER:
+            self.pin(endpoint.cluster_id)
+        # Whether the first listed cluster is meant, if the servers belong to several. The commands
+        # that join clusters set this.
+        self.takes_first_cluster = False
+        self.lone_at: Hashable = None  # the socket address, if the cluster last had only one node
+        self.socket_left_at: dict[Hashable, float] = {}  # like `_left`, for the IPs of host names
         self._left: dict[str, float] = {}  # address -> when it last failed or was left
         self._avoided: dict[str, float] = {}  # address -> until when redirects to it are ignored
         self._names: dict[str, str] = {}  # address -> the name of the node there

@@ -15,7 +15,7 @@ blocking/dialling.py and aio/dialling.py run a race. Times are those of `clock`,
 """
 
 import math
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -66,6 +66,7 @@ class Race:
         # reply to the greeting. Each of these steps has this time limit.
         self.greeting_s = dial_s
         self.overtaken: list[str] = []  # the nodes that were still silent when another won
+        self.resolved: dict[str, Sequence[AddressInfo]] = {}  # the results of look-ups, by address
         self._head_start_s = head_start_s
         self._waiting = [Attempt(address) for address in (first, *rivals)]
         self._running: list[Attempt] = []
@@ -117,13 +118,17 @@ class Race:
     def found(self, look_up: Attempt, infos: Sequence[AddressInfo]) -> None:
         """Add an attempt for each IP address that a look-up has found. The first is due at once.
 
-        IP addresses that were too slow in earlier races go last.
+        IP addresses that were of no use earlier go last.
         """
         self._running.remove(look_up)
-        # `overtaken_at` has the time at which each socket address, `info[-1]`, last lost a race.
-        ordered = sorted(infos, key=lambda info: silences.overtaken_at.get(info[-1], -math.inf))
+        self.resolved[look_up.address] = infos
+        ordered = sorted(infos, key=lambda info: self._useless_at(socket_address=info[-1]))
         self._waiting[:0] = [Attempt(look_up.address, info) for info in ordered]
         self._head_start_ends_at = -math.inf
+
+    def _useless_at(self, socket_address: Hashable) -> float:
+        """Return when an IP address last lost a race."""
+        return silences.overtaken_at.get(socket_address, -math.inf)
 
     def connected(self, attempt: Attempt, now: float) -> None:
         """Note that a dial has connected and sent its first bytes, and set the deadline for the
@@ -180,12 +185,13 @@ class LeaderRace(Race):
     """The next dial in a client's search for the leader, with the cluster's other nodes as rivals.
 
     A near follower would always win against a leader that is farther away. Three rules prevent
-    that: a dial that follows a redirect has no rivals, a node that has just reported no leader is
-    no rival, and the head start grows during an outage.
+    that: a dial that follows a redirect has no rivals, a node that has just reported no leader or
+    was passed over is no rival, and the head start grows during an outage.
     """
 
     def __init__(self, search: LeaderSearch, now: float) -> None:
-        self._search = search
+        self.search = search
+        search.socket_address = None
         nodes = search.nodes
         is_redirect = search.target is not None
         first = search.next_address()
@@ -193,8 +199,8 @@ class LeaderRace(Race):
         others = [address for address in distinct_addresses if address != first]
         rivals = []
         if not is_redirect:
-            leaderless_address = search.trouble.leaderless
-            rivals = [address for address in others if address != leaderless_address]
+            useless = (search.trouble.leaderless, search.trouble.passed_over)
+            rivals = [address for address in others if address not in useless]
             rivals = rivals[:RIVALS_MAX]
         head_start_s = max(
             HEAD_START_S_MIN,
@@ -217,7 +223,7 @@ class LeaderRace(Race):
         So that server's IP addresses are recorded, to find it in the map of shards later.
         """
         super().found(look_up, infos)
-        nodes = self._search.nodes
+        nodes = self.search.nodes
         head_of_list = nodes.endpoint.address
         if look_up.address == head_of_list:
             hosts_and_ports = [socket_address[:2] for *_, socket_address in infos]
@@ -227,7 +233,7 @@ class LeaderRace(Race):
         """Remove a failed attempt, and record which rivals are unreachable, for the report that no
         node is reachable. If the first address timed out, all running attempts count as timed out.
         """
-        nodes = self._search.nodes
+        nodes = self.search.nodes
         if attempt.address != self.first:
             nodes.not_reached(attempt.address, describe_os_error(error))
         elif isinstance(error, TimeoutError):
@@ -235,13 +241,26 @@ class LeaderRace(Race):
                 nodes.not_reached(other.address, NO_ANSWER)
         super().failed(attempt, error, now)
 
+    def won(self, winner: Attempt) -> None:
+        """Record the winner, and tell the search which of its IP addresses has answered."""
+        super().won(winner)
+        assert winner.info is not None
+        self.search.socket_address = winner.info[-1]
+        self.search.name_has_several_ips = len(self.resolved[winner.address]) > 1
+
+    def _useless_at(self, socket_address: Hashable) -> float:
+        """Return when an IP address last lost a race, or this client left its node. So the IP
+        addresses of one host name take turns, as listed addresses do."""
+        left_at = self.search.nodes.socket_left_at.get(socket_address, -math.inf)
+        return max(left_at, super()._useless_at(socket_address))
+
     def end(self, now: float) -> None:
         """Make later races begin with other nodes than those that did not answer."""
         # `left` marks a node, so that the others are dialled first.
         for address in self.overtaken:  # dialled before the winner, but still without an answer
-            self._search.nodes.left(address, now)
+            self.search.nodes.left(address, now)
         if not self.has_winner:
-            self._search.nodes.left(self.first, now)
+            self.search.nodes.left(self.first, now)
 
     def retry_first(self) -> bool:
         """Make the next dial go to the first address again, if a rival had won. Returns whether it
@@ -252,5 +271,5 @@ class LeaderRace(Race):
         """
         if self.address == self.first:  # the first address has won, or none has
             return False
-        self._search.target = self.first
+        self.search.target = self.first
         return True

@@ -22,7 +22,7 @@ from raftnet.node.auth.rights import PARTS_MAX, Rights, TooManyPartsError
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.serving.watches import Watches
 from raftnet.node.state import NodeState
-from raftnet.wire.auth import EXPIRED_HERE, ROOT_GRANT, Grant, Role
+from raftnet.wire.auth import EMPTY_NODE, EXPIRED_HERE, ROOT_GRANT, Grant, Role
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import REQUEST_HEAD_BYTES, ROLE_CLIENT, decode_hello
 from raftnet.wire.statistics import EXPIRING_MS, EXPIRING_TOKENS, Table
@@ -40,6 +40,9 @@ _EXPIRED_HERE = (
 )
 _REVOKED = "the token {} was revoked: " + _ADVICE
 _UNKNOWN = "the token {} is unknown to this cluster: " + _ADVICE
+_UNKNOWN_TO_EMPTY_NODE = (
+    "the token {} is unknown to this cluster, " + EMPTY_NODE + ": check the address, or " + _ADVICE
+)
 
 
 class ConnectionRights:
@@ -86,6 +89,8 @@ class ConnectionRights:
         if was_created:
             return ErrorCode.UNAUTHENTICATED, _REVOKED.format(name)
         if self._state.why_not_serving() is None:  # this node is the leader
+            if self._state.is_unused:
+                return ErrorCode.UNAUTHENTICATED, _UNKNOWN_TO_EMPTY_NODE.format(name)
             return ErrorCode.UNAUTHENTICATED, _UNKNOWN.format(name)
         return ErrorCode.NOT_LEADER, (
             f"this node does not know the token {name} yet: retry on the leader"

@@ -27,7 +27,7 @@ from raftnet.node.state import NodeState
 from raftnet.raft.core import Raft
 from raftnet.raft.election import holds_only_founding
 from raftnet.raft.log import RaftLog
-from raftnet.raft.membership import Member, promises_nothing
+from raftnet.raft.membership import Member
 from raftnet.wire import requests
 from raftnet.wire.address import check_address
 from raftnet.wire.frames import Kind
@@ -42,9 +42,6 @@ from raftnet.wire.requests import NO_CLUSTER, Hello
 
 JOIN_RETRY_MS = 200
 _CONFLICT_PATIENCE_MS = 3_000   # for founders to drop a cluster that was founded without this node
-# A lone founder's log holds no more before its first client: a membership, and another with the
-# founding complete, and an empty entry for each time it was started.
-_LONE_ENTRIES_MAX = 1_000
 # Without a leader for so long, and so many election timeouts: perhaps one looks elsewhere for us.
 _LOST_MEMBER_MS, _LOST_MEMBER_TIMEOUTS = 10_000, 4
 # Refusals of a JOIN that tell of no leader who would take this node in later.
@@ -263,17 +260,6 @@ class Lifecycle:
 
     # --- a lone founder that belongs elsewhere
 
-    def _has_acknowledged_nothing(self) -> bool:
-        """Whether this node leads a cluster of itself alone that no client has used."""
-        raft = self._state.raft
-        if raft is None:
-            return False
-        log = raft.log
-        return (log.base_index == 0 and log.memory_from == 1
-                and log.last_index <= _LONE_ENTRIES_MAX
-                and raft.membership.is_voter(raft.node_id)
-                and all(map(promises_nothing, log.entries(1, log.last_index, 1 << 62))))
-
     def hear_cluster_of_address(self, hello: Hello) -> None:
         """A node of another cluster dialled this address: is this a lone founder by mistake, on an
         emptied directory of that cluster?"""
@@ -296,7 +282,7 @@ class Lifecycle:
         """Forget a cluster of this node alone that no client has used, and ask `contact` to be
         taken in. False where that must not be, or not yet."""
         state = self._state
-        if not self._has_acknowledged_nothing() or not self.is_quiet:
+        if not state.is_unused or not self.is_quiet:
             return False
         state.actions.say("join", "leaving this node's own cluster, which has acknowledged no "
                           "writes", level=WARNING)
