@@ -37,7 +37,7 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode
 from raftnet.machine.machine import Machine
 from raftnet.raft.entry import EntryKind, encode_entry
-from raftnet.wire import commands, requests
+from raftnet.wire import commands, digests, requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from raftnet.wire.greeting import SHARDING_AT, Sharding
 from raftnet.wire.memory import MemoryUse, encode_memory_reply
@@ -341,8 +341,10 @@ class _Connection:
 
     def _has_expired(self, body: bytes) -> bool:
         """Whether a request continues a session that is unknown here."""
-        session, _, acknowledged, _ = requests.decode_request_head(body)
+        session, first, acknowledged, _ = requests.decode_request_head(body)
         with self.cluster.lock:
+            if digests.digest_in(first, acknowledged, self.cluster.machine.state_version):
+                acknowledged &= digests.LATE
             return (acknowledged > 0 and session != requests.NO_SESSION
                     and self.cluster.machine.last_sequence(session) is None)
 
