@@ -36,6 +36,11 @@ def checked_encoding(name: str) -> str:
     )
 
 
+def is_blank(line: bytes) -> bool:
+    """Return whether a line is empty, or has only whitespace. Such a line is no message."""
+    return not line or line.isspace()
+
+
 def clean_blocks(
     blocks: Iterable[bytes | None], encoding: str, options: Options
 ) -> Iterator[bytes | None]:

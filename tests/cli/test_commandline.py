@@ -69,7 +69,7 @@ class CommandLineTest(CommandLineCase):
         self.assertEqual(found, [{"id": 1, "text": "\\xff\\xfe", "base64": "//4="}])
 
     def test_a_line_of_stdin_is_a_message(self):
-        lines = [b"line %d" % number for number in range(2_500)] + [b"", b"last, unended"]
+        lines = [b"line %d" % number for number in range(2_500)] + [b" x ", b"last, unended"]
         status, out, _ = self.run_words("enqueue", "-", given=b"\n".join(lines))
         self.assertEqual((status, out.split()), (0, [str(n) for n in range(1, 2_503)]))
         self.assertEqual(self.cluster.messages(), lines)

@@ -18,6 +18,7 @@ from raftnet.cli.lines import following, lineactions
 from raftnet.cli.lines.lineplace import LinePlace, parse_line_place
 from raftnet.client import Client, Queue
 from raftnet.client.core.session import ClientSession, enqueue_encoder
+from raftnet.errors import ErrorCode
 from raftnet.wire import requests
 from tests.cli.commandlines import CommandLineCase
 from tests.cli.terminals import Typed, wait_until_asleep
@@ -128,9 +129,32 @@ class Lines(GoingOn):
         self.assertEqual(self.go_on(err, b"a\nb\nc\n"), (0, "1\n2\n3\n", ""))
         self.assertEqual(self.cluster.messages(), [b"a", b"b", b"c"])
 
+    def test_blank_lines_keep_their_places(self):
+        given = b"\n" + self.given.replace(b"\n", b"\n\n")
+        for before in (0, 1):
+            for how in (fakenode.SILENT_AFTER, fakenode.SILENT_BEFORE):
+                with self.subTest(before=before, how=how):
+                    queue = f"{before} {how}"
+                    self.leader.script += [None] * before + [how] * 99
+                    _, out, err = self.run_words(
+                        "--timeout", "0.1", "enqueue", "-q", queue, "-", given=given
+                    )
+                    self.leader.script.clear()
+                    self.assertIn(f"lines {2 * len(out.split()) + 1} to 5001 were possibly", err)
+                    self.assertEqual(self.go_on(err, given)[0], 0)
+                    self.assertEqual(self.cluster.messages(queue.encode()), self.lines)
+
+    def test_the_advice_to_skip_lines_counts_blank_ones(self):
+        given = b"a\n\n\nb\n"
+        self.leader.script += [fakenode.SILENT_AFTER] * 99
+        err = self.run_words("--timeout", "0.1", "enqueue", "-", given=given)[2]
+        self.leader.script.clear()
+        self.leader.script.append(fakenode.Refuse(ErrorCode.SESSION_EXPIRED))
+        self.assertIn("--resume 5 to skip these lines", self.go_on(err, given)[2])
+
     def test_refused_and_too_long_lines_keep_their_places(self):
         self.run_words("configure", "-q", "G", "--max-bytes", "9000")
-        lines = [b"x" * 9_001 if number % 700 == 0 else b"" for number in range(1, 3_501)]
+        lines = [b"x" * 9_001 if number % 700 == 0 else b"y" for number in range(1, 3_501)]
         lines[5] = lines[2_000] = bytes(1024 * 1024 + 1)
         given = b"\n".join(lines) + b"\n"
         self.leader.script += [None, None, *[fakenode.SILENT_AFTER] * 99]

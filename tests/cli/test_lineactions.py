@@ -38,21 +38,39 @@ class LinesTest(CommandLineCase):
 
     def test_refusals_come_in_their_order_over_many_frames(self):
         self.run_words("configure", "-q", "G", "--max-bytes", "9000")
-        lines = [b"x" * 9_001 if number % 700 == 0 else b"" for number in range(1, 3_501)]
-        status, out, (note, *err) = self.enqueue(*lines, b"")
+        lines = [b"x" * 9_001 if number % 700 == 0 else b"y" for number in range(1, 3_501)]
+        status, out, err = self.enqueue(*lines, b"")
         self.assertEqual((status, len(out)), (1, 3_495))
-        self.assertIn("line 1 is blank", note)
         self.assertEqual([line.split()[2] for line in err], ["700", "1400", "2100", "2800", "3500"])
 
-    def test_blank_lines_are_enqueued_with_one_note(self):
+    def test_blank_lines_are_skipped(self):
         for blank in (b"", b" \t", b"\r"):
             with self.subTest(blank):
-                status, _, (note,) = self.enqueue(b"a", blank, b"b", blank, b"", queue=repr(blank))
-                self.assertEqual((status, self.cluster.messages(repr(blank).encode())),
-                                 (0, [b"a", blank, b"b", blank]))
-                self.assertIn("line 2 is blank", note)
-        self.assertEqual(self.enqueue(b"a", b" b", b"")[2], [])
-        self.assertEqual(self.run_words("enqueue", "--raw", "-", given=b"a\n\n")[2], "")
+                status, out, err = self.enqueue(b"a ", blank, b" b", blank, blank, queue=repr(blank))
+                self.assertEqual((status, len(out), err), (0, 2, []))
+                self.assertEqual(self.cluster.messages(repr(blank).encode()), [b"a ", b" b"])
+        self.assertEqual(self.enqueue(b"", b" ", b""), (0, [], []))
+
+    def test_raw_keeps_blank_lines(self):
+        self.assertEqual(self.run_words("enqueue", "--raw", "-", given=b"a\n\n \n")[2], "")
+        self.assertEqual(self.cluster.messages(), [b"a", b"", b" "])
+
+    def test_blank_lines_count_in_the_numbers_of_errors(self):
+        self.run_words("configure", "-q", "G", "--max-bytes", "3")
+        status, out, err = self.enqueue(b"", b"a", b"", b"bbb", b"", b"ccc", b"d", b"", LONG, b"")
+        self.assertEqual((status, len(out)), (1, 2))
+        self.assertEqual(sorted(line.split(" not ")[0] for line in err),
+                         ["mqclient: line 9 was", "mqclient: lines 4 to 6 were"])
+        self.assertEqual(self.enqueue(b"", LONG, b"", b"")[0], 1)
+
+    def test_resuming_at_any_line_enqueues_the_lines_from_there_on(self):
+        lines = [b"a", b"", LONG, b"b", LONG, b"", b"", b"c", b" "]
+        for first in range(1, len(lines) + 2):
+            with self.subTest(first):
+                self.run_words("enqueue", "-q", str(first), "-", "--resume", str(first),
+                               given=b"\n".join(lines))
+                self.assertEqual(self.cluster.messages(b"%d" % first),
+                                 [line for line in lines[first - 1:] if line.isalpha()])
 
     def test_a_line_too_long_hides_no_other(self):
         for lines, ids, numbers in (((b"a", LONG, b"b"), 2, [2]), ((LONG,), 0, [1]),

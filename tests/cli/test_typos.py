@@ -171,9 +171,8 @@ class SlipsTest(CommandLineCase):
             (text.encode("latin-1"), "--encoding", "latin-1"),
             (windows.encode("cp1252"), "--encoding", "cp1252"),
         ):
-            (blank,) = self.run_words("enqueue", *options, "-", given=data)[2].splitlines()
-            self.assertIn("line 3 is blank", blank)
-            self.assertEqual(self.run_words("dequeue", "-n", "all")[1], text)
+            self.assertEqual(self.run_words("enqueue", *options, "-", given=data)[2], "")
+            self.assertEqual(self.run_words("dequeue", "-n", "all")[1], "a\nwörld\nlast\n")
         data = b"\xef\xbb\xbfa\r\nb\r"
         self.assertEqual(self.run_words("enqueue", "--raw", "-", given=data)[2], "")
         self.assertEqual(self.cluster.messages(), [b"\xef\xbb\xbfa\r", b"b\r"])

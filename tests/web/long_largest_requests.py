@@ -144,7 +144,8 @@ def messages() -> Iterator[Case]:
     yield Case("too long a line", lines, 413, b"x" * (16 * MIB))
     yield Case("lines that are no text", lines, 400, b"\n" * (16 * MIB - 1) + b"\xff")
     yield Case("lines that grow in UTF-8", lines, 413, b"\x80" * (16 * MIB), AS_CP1252)
-    yield Case("lines with a key", lines, 201, b"\n" * 520_000, {"Idempotency-Key": "a"})
+    yield Case("blank lines", lines, 200, b"               \n" * LINES_MAX)
+    yield Case("lines with a key", f"{lines}&raw", 201, b"\n" * 520_000, {"Idempotency-Key": "a"})
     yield Case(
         "lines with a key and ids",
         f"{lines}&dedup=d",
@@ -153,7 +154,7 @@ def messages() -> Iterator[Case]:
         {"Idempotency-Key": "b"},
     )
     yield Case("a limit", "PUT /queues/full", 200, '{"max-messages": 1}')
-    yield Case("refused lines", "POST /queues/full?lines", 409, b"\n" * LINES_MAX)
+    yield Case("refused lines", "POST /queues/full?lines&raw", 409, b"\n" * LINES_MAX)
     yield Case("binary lines", "POST /queues/b?lines&raw", 201, (b"\xff" * 400 + b"\n") * 40_000)
     yield Case("a binary value", "PUT /kv/b", 200, b"\xff" * MIB)
     yield Case(

@@ -3,7 +3,8 @@
 Rules: each line is enqueued or refused by itself. The ids of those that are enqueued are printed in
 their order, those that are refused are named on stderr, and make the exit status 1. Wherever it
 ends early, the line says up to where the outcome is known, and what is known of the rest; and the
-last line is the command that goes on there, with the same input (lineplace.py).
+last line is the command that goes on there, with the same input (lineplace.py). Without --raw, a
+blank line is skipped, but has its number.
 """
 
 import argparse
@@ -11,7 +12,7 @@ import sys
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import replace
-from itertools import islice
+from itertools import chain, islice
 from zlib import crc32
 
 from raftnet.cli.exitstatus import DONE, INTERRUPTED, REFUSED
@@ -28,6 +29,7 @@ from raftnet.client.core.session import FRAME_COMMAND_BYTES_MAX, FRAME_COMMANDS_
 from raftnet.client.values.checks import queue_name
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError
+from raftnet.input.plaintext import is_blank
 
 IDS_HELD_MAX = 1_000            # until they are printed
 _END = object()
@@ -55,20 +57,21 @@ class _Lines:
         self._begin = place.line            # the first line that this command deals with
         self._earlier = place               # lines whose outcome another command left open
         self._nobody_knows = False          # it stays open
+        self._is_same_input = False         # the lines before `_begin` were read and compared
         self._read = 0                      # lines that stdin gave
-        self._notes_blank = not arguments.raw   # until the first blank line
+        self._skips_blank = not arguments.raw
         self._ended = False                 # it gave all
         self._known = place.line - 1        # up to this line the outcome is known
-        self._refused = 0                   # lines among these, from `_begin` on
+        self._enqueued = self._refused = 0  # lines among these, from `_begin` on
         self._untold: tuple[int, int, str] | None = None    # refused: first, last, why
         self._too_long: deque[int] = deque()    # numbers of lines behind that were not sent
         self._ids: list[str] = []           # not printed yet
         self._unread: MalformedError | None = None
-        # Of the options and of the lines: of all that were read, of each without an outcome, and
-        # up to the last with one.
-        self._check = crc32(self._encode(b""))
-        self._checks: deque[int] = deque()
+        # Checksums of the options and of the lines: of all that were read, of those before
+        # `_begin`, and up to the last with an outcome.
+        self._check = self._begin_check = crc32(self._encode(b""))
         self._known_check = place.check if place.line > 1 else self._check
+        self._open: deque[tuple[int, int]] = deque()    # number, checksum: lines without an outcome
         self._interrupts = Interrupts()
         self._stream: Stream | None = None
 
@@ -76,7 +79,7 @@ class _Lines:
         """Until stdin ends, cannot be read, or nobody takes the ids."""
         lines = read_lines(stdin_descriptor(), self._pass_over, chosen_encoding(self._arguments))
         if not sys.stdin.isatty():          # else somebody types there
-            self._output.count("lines enqueued", lambda: self._known - self._refused)
+            self._output.count("lines enqueued", lambda: self._enqueued)
         error = None
         try:
             with self._interrupts:
@@ -109,8 +112,7 @@ class _Lines:
         return REFUSED if self._refused else DONE
 
     def _perform(self, lines: Iterator[bytes | None]) -> None:
-        given = self._lines(lines)
-        self._pass_known(given)
+        given = self._pass_known(self._lines(lines))
         self._ask_for_earlier(given)
         if self._interrupts.count:
             return
@@ -154,15 +156,16 @@ class _Lines:
                 self._ended = True
                 return
             if line is not None:
-                self._read += 1
+                number = self._read + 1
                 self._check = crc32(line, self._check ^ 1)
-                if self._read >= self._begin:
-                    self._checks.append(self._check)
-                    if self._notes_blank and (not line or line.isspace()):
-                        self._notes_blank = False
-                        self._output.say(f"line {self._read} is blank, and blank lines become "
-                                         "messages too; to skip them, filter the input with "
-                                         "grep '[^[:space:]]'")
+                if number < self._begin:
+                    self._begin_check = self._check
+                elif self._skips_blank and is_blank(line):
+                    self._read = number
+                    continue
+                else:
+                    self._open.append((number, self._check))
+                self._read = number
             yield line
 
     def _pass_over(self, number: int) -> None:
@@ -175,19 +178,23 @@ class _Lines:
 
     # --- what an earlier command did
 
-    def _pass_known(self, given: Iterator[bytes | None]) -> None:
-        """Read what it dealt with. Nothing is sent where that was another input."""
+    def _pass_known(self, given: Iterator[bytes | None]) -> Iterator[bytes | None]:
+        """Read the lines that it dealt with, and return the rest. Nothing is sent if that was
+        another input."""
         last = self._begin - 1
-        while self._read < last and next(given, _END) is not _END:
-            pass
+        while self._read < last and (line := next(given, _END)) is not _END:
+            if self._open:      # the last of them was too long, so this is the first of the rest
+                given = chain([line], given)
         if self._interrupts.count or self._unread is not None:
-            return
+            return given
         if self._read < last:
             raise MalformedError(f"--resume: this input has {self._read} lines, but the earlier "
                                  f"command processed {last}; pass the same input")
-        if self._earlier.check not in (None, self._check):
+        if self._earlier.check not in (None, self._begin_check):
             raise MalformedError(_DIFFERS)
-        self._known_check = self._check
+        self._known_check = self._begin_check
+        self._is_same_input = True
+        return given
 
     def _read_open(self, given: Iterator[bytes | None]) -> list[bytes]:
         """Read the lines whose outcome it left open, and check that they are the same: a stored
@@ -238,7 +245,7 @@ class _Lines:
             if error.code not in OUTCOME_LOST:
                 raise
             self._nobody_knows = True
-            last = place.line + place.count - 1
+            last, _ = self._open[place.count - 1]
             raise RefusedError(
                 error.code, f"{error}: it is no longer known whether lines {place.line} to {last} "
                 f"were enqueued. Check the queue, then use --resume {last + 1} to skip these "
@@ -248,26 +255,30 @@ class _Lines:
 
     def _take(self, result: Outcome) -> None:
         """That of the next line that was sent."""
-        if self._too_long:
-            self._pass_too_long()
-        self._known += 1
-        self._known_check = self._checks.popleft()
+        number, check = self._open[0]
+        follows_too_long = self._too_long and self._pass_too_long(before=number)
+        self._known, self._known_check = number, check
+        self._open.popleft()
         if isinstance(result, RefusedError):
             self._refused += 1
-            first, last, why = self._untold or (0, 0, "")
-            if last != self._known - 1 or why != str(result):
+            first, _, why = self._untold or (0, 0, "")
+            if follows_too_long or why != str(result):
                 self._tell_all()
                 first = self._known
             self._untold = first, self._known, str(result)
             return
         if self._untold is not None:        # a terminal shows all in the order of the lines
             self._tell_all()
+        self._enqueued += 1
         self._ids.append(str(result))
 
-    def _pass_too_long(self) -> None:
-        while self._too_long and self._too_long[0] == self._known + 1:
-            self._known = self._too_long.popleft()
+    def _pass_too_long(self, before: int) -> bool:
+        """Count the too long lines before that line as refused. Return whether there were any."""
+        refused = self._refused
+        while self._too_long and self._too_long[0] < before:
+            self._too_long.popleft()
             self._refused += 1
+        return self._refused > refused
 
     def _place(self) -> LinePlace:
         """Where the next command goes on. Takes the last answers."""
@@ -276,15 +287,17 @@ class _Lines:
             for outcome in self._stream.take_ids():
                 self._take(outcome)
             open_lines = self._stream.in_flight()
-        self._pass_too_long()
         if self._earlier.session:
             return self._earlier
+        if self._is_same_input and not self._open:      # any further lines were blank or too long
+            self._pass_too_long(before=self._read + 1)
+            self._known, self._known_check = self._read, self._check
         place = LinePlace(self._known + 1, self._known_check)
         if open_lines is None:
             return place
         return replace(place, session=open_lines.session, sequence=open_lines.sequence,
                        count=open_lines.messages,
-                       open_check=self._checks[open_lines.messages - 1]).sent_now()
+                       open_check=self._open[open_lines.messages - 1][1]).sent_now()
 
     def _say_how_to_go_on(self, place: LinePlace) -> None:
         """In the last line, unless that cannot be, or is to begin anew, or somebody types."""
@@ -299,8 +312,8 @@ class _Lines:
         last = max(known, self._read, place.line + place.count - 1)
         if refused:
             lines = f"lines {self._begin} to {known}" if known > self._begin else f"line {known}"
-            text = f"{lines}: {known + 1 - self._begin - refused} enqueued, {refused} refused"
-        elif known >= self._begin:
+            text = f"{lines}: {self._enqueued} enqueued, {refused} refused"
+        elif self._enqueued:
             text = f"{_lines(self._begin, known)} enqueued"
         else:
             text = ""

@@ -5,9 +5,9 @@
     5001                    continue at line 5001; no line from there on has been enqueued
     5001:CHECK              the same, with a checksum of the options and the earlier lines
     5001:CHECK:SESSION:SEQUENCE:COUNT:MINUTE:OPEN_CHECK
-                            COUNT lines from there on may have been enqueued: they were sent in
-                            SESSION, one command each, numbered from SEQUENCE. OPEN_CHECK is the
-                            checksum that includes them
+                            COUNT lines from there on, not counting skipped ones, may have been
+                            enqueued: they were sent in SESSION, one command each, numbered from
+                            SEQUENCE. OPEN_CHECK is the checksum that includes them
 
 The cluster executes each numbered command of a session only once, so those lines can be sent again.
 But it forgets an idle session. MINUTE is when the session was last used, in minutes of Unix time.

@@ -1,6 +1,7 @@
 """Messages and queues over HTTP."""
 
 import asyncio
+import itertools
 import json
 import threading
 import unittest
@@ -128,9 +129,29 @@ class MessagesTest(ApiCase):
 
     async def test_lines(self) -> None:
         answer = await self.post("/queues/jobs?lines", b"a\n\nb\r\nc")
-        self.assertEqual((answer.status, answer.body), (201, b"1\n2\n3\n4\n"))
-        self.assertEqual(self.cluster.messages(b"jobs"), [b"a", b"", b"b\r", b"c"])
+        self.assertEqual((answer.status, answer.body), (201, b"1\n2\n3\n"))
+        self.assertEqual(self.cluster.messages(b"jobs"), [b"a", b"b\r", b"c"])
         self.assertEqual((await self.post("/queues/jobs?lines=1", b"")).status, 200)
+
+    async def test_blank_lines_are_skipped_unless_raw(self) -> None:
+        body = b"\n a \n\n \t\n\n b\n\n "
+        for place, (query, headers) in enumerate(
+            itertools.product(("", "&dedup=d"), ({}, {"idempotency_key": "x"}))
+        ):
+            await self.post(f"/queues/{place}?lines{query}", body, **headers)
+            self.assertEqual(self.cluster.messages(b"%d" % place), [b" a ", b" b"])
+            await self.post(f"/queues/raw{place}?lines&raw{query}", body, **headers)
+            self.assertEqual(self.cluster.messages(b"raw%d" % place), body.split(b"\n"))
+            blank = await self.post(f"/queues/blank?lines{query}", b"\n \n", **headers)
+            empty = await self.post(f"/queues/empty?lines{query}", b"", **headers)
+            self.assertEqual((blank.status, blank.body), (empty.status, empty.body))
+
+    async def test_blank_lines_count_in_errors_and_deduplication_ids(self) -> None:
+        await self.post("/queues/q?lines&raw&dedup=d", "a\n\n\nb\n")
+        await self.put("/queues/q", json.dumps({"max_messages": 5}))
+        answer = await self.post("/queues/q?lines&dedup=d", "a\n\n\nb\n\nc\n \n\nd\n")
+        self.assertEqual(answer.json["ids"], [1, 4, 5, None])
+        self.assertIn("the first is line 9", answer.detail)
 
     async def test_lines_as_editors_save_them(self) -> None:
         for place, (encoding, content_type, end) in enumerate(
