@@ -22,6 +22,7 @@ sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.errors import FrameError, RaftnetError
 from raftnet.storage.pagetable import refuse_page_file
+from raftnet.storage.storearchive import refuse_store_archive
 from tools.decoding.filetext import log_lines, meta_lines
 from tools.decoding.frametext import StreamDecoder
 from tools.decoding.messagelife import message_lines
@@ -138,11 +139,13 @@ def _lines(arguments: argparse.Namespace) -> Iterator[str]:
 
 
 def _explained(lines: Iterator[str], path: str) -> Iterator[str]:
-    """Yield the lines. If decoding fails because `path` is a page file, the error says so."""
+    """Yield the lines. If decoding fails because `path` is a page file or the backup of a
+    store, the error says so."""
     try:
         yield from lines
     except RaftnetError:
         refuse_page_file(path)
+        refuse_store_archive(path)
         raise
 
 

@@ -24,6 +24,7 @@ DOCUMENTS = {
 }
 BLOCKS = {
     "NODES=127.0.0.1:6001,": "needs job control and netcat: long_readme.py runs it",
+    "tar xf saved": "needs the nodes stopped first: tests/sharding/test_backup.py runs it",
     "kill -9 $PID3": "continues with those nodes",
     "python3 tools/encode.py peek -n 2 --local 127.0.0.1:6003": "continues with those nodes",
     "python3 -m tests.crash --rounds 3": "is slow: long_readme.py runs it",

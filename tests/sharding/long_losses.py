@@ -67,7 +67,7 @@ class LossCase(StoreCase):
 
     def backup(self, number):
         path = os.path.join(self.enterContext(tempfile.TemporaryDirectory()), "backup")
-        self.succeeds("backup", path, *self.secret, shard=number)
+        self.succeeds("backup", path, "--shard", number, *self.secret, shard=number)
         return path
 
     def restore(self, number, path):

@@ -103,7 +103,7 @@ class DownTest(StoreCase):
 
     def backup(self, number):
         path = os.path.join(self.enterContext(tempfile.TemporaryDirectory()), "backup")
-        self.succeeds("backup", path, shard=number)
+        self.succeeds("backup", path, "--shard", number, shard=number)
         return path
 
     def test_a_current_backup_needs_only_a_sync(self):

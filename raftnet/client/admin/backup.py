@@ -6,7 +6,7 @@ where it was. Where it holds the snapshot no more, or cannot be reached while an
 all begins anew with whoever leads then. A time limit counts from the last byte; while a snapshot is
 made, signs of life count too. The file appears whole, with the announced checksum, or not at all.
 
-Elsewhere: the bodies (wire/snapshots.py), the file (partialfile.py).
+Elsewhere: the bodies (wire/snapshots.py), the file (partialfile.py), shards (storebackup.py).
 """
 
 import heapq
@@ -27,6 +27,7 @@ from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedErro
 from raftnet.wire import frames, requests
 from raftnet.wire.address import format_address, parse_address
 from raftnet.wire.frames import Kind
+from raftnet.wire.greeting import Sharding
 from raftnet.wire.snapshots import (Taken, decode_snapshot_part, decode_snapshot_taken,
                                     encode_read_snapshot, encode_take_snapshot)
 
@@ -43,6 +44,10 @@ _ANEW = frozenset((ErrorCode.NO_SNAPSHOT, ErrorCode.NOT_LEADER, ErrorCode.WRONG_
                    ErrorCode.REMOVED))
 
 Progress = Callable[[str], None]
+
+
+class ShardedError(Exception):
+    """The snapshot that was to hold everything is that of one shard."""
 
 
 class HeldSnapshot(NamedTuple):
@@ -220,26 +225,35 @@ class Backups:
         """Have a snapshot made; see Client.snapshot."""
         link = self._way(address)
         try:
-            return self._take(link, address is not None, self._watch(progress))
+            held = self._take(link, address is not None, self._watch(progress))
+            scope.check_first_address(link.nodes)
+            return held
         finally:
             link.close()
+
+    def fill(self, file: PartialFile, local: str | None, progress: Progress,
+             may_be_shard: bool = False,
+             header: Callable[[int], bytes] = lambda size: b"") -> HeldSnapshot:
+        """Have one made, and append it to the file, after the `header` for its size. Raises
+        ShardedError at a node of a shard, unless `may_be_shard`."""
+        link = self._way(local)
+        try:
+            held = self._fill(file, link, local is not None, self._watch(progress), may_be_shard,
+                              header)
+        finally:
+            link.close()
+        # the snapshot ends with its own checksum, which does not cover itself
+        if file.checksum != crc32(held.checksum.to_bytes(4, "big"), held.checksum):
+            raise StorageError(
+                f"the snapshot from {held.address} is damaged (it does not match its checksum "
+                f"{held.checksum:08x}): retry, or back up from another node with --local")
+        return held
 
     def backup(self, path: str, local: str | None, force: bool,
                progress: Progress) -> HeldSnapshot:
         """Read one into a file; see Client.backup."""
         with PartialFile(path, force) as file:
-            link = self._way(local)
-            try:
-                held = self._fill(file, link, local is not None, self._watch(progress))
-            except NoAnswerError as error:
-                raise NoAnswerError(f"no backup was written: {error}", True) from error
-            finally:
-                link.close()
-            # the file ends with its own checksum, which does not cover itself
-            if file.checksum != crc32(held.checksum.to_bytes(4, "big"), held.checksum):
-                raise StorageError(
-                    f"the snapshot from {held.address} is damaged (it does not match its checksum "
-                    f"{held.checksum:08x}): retry, or back up from another node with --local")
+            held = self.fill(file, local, progress, may_be_shard=True)
             file.finish()
             return held
 
@@ -275,27 +289,30 @@ class Backups:
                 watch.moved = max(watch.moved, link.alive_at)
             if link.connection is not None:
                 watch.tell(f"{link.address} is taking a snapshot ({clock() - began:.0f} s so far)")
-        scope.check_first_address(link.nodes)
         watch.moved = clock()
         taken = take.taken
         return HeldSnapshot(link.address, taken.index, taken.term, taken.size, taken.checksum,
                             taken.digest)
 
-    def _fill(self, file: PartialFile, link: Link, local: bool, watch: _Watch) -> HeldSnapshot:
+    def _fill(self, file: PartialFile, link: Link, local: bool, watch: _Watch, may_be_shard: bool,
+              header: Callable[[int], bytes]) -> HeldSnapshot:
         """Have one made and read it, as often as it takes."""
-        starts = 0
+        starts, size_before = 0, file.size
         while True:
             held = self._take(link, local, watch)
             reading = link.sibling(held.address)
-            file.restart()
+            file.restart(size_before)
+            file.write(header(held.size))
+            file.restart(file.size)     # the checksum covers only the snapshot
             try:
                 why = self._read(file, held, reading,
-                                 link if link.search.redirect and not local else None, watch)
+                                 link if link.search.redirect and not local else None, watch,
+                                 may_be_shard)
             finally:
                 reading.close()
             if not why:
                 return held
-            starts = 1 if file.size else starts + 1
+            starts = 1 if file.size > file.start else starts + 1
             if starts >= STARTS_MAX:
                 raise RefusedError(ErrorCode.NO_SNAPSHOT, f"the backup failed after {starts} "
                                    f"attempts; last error: {why}")
@@ -303,7 +320,7 @@ class Backups:
             time.sleep(PAUSE_S)
 
     def _read(self, file: PartialFile, held: HeldSnapshot, reading: Link, link: Link | None,
-              watch: _Watch) -> str:
+              watch: _Watch, may_be_shard: bool) -> str:
         """Read all of it: "", or why all must begin anew. `link`: the way to whoever leads, where
         that matters."""
         transfer = Transfer(held.index, held.size, self._request_ids)
@@ -325,12 +342,16 @@ class Backups:
                     raise
                 name = requests.describe_error(error.code)
                 return f"{held.address} stopped sending its snapshot ({name})"
-            came = transfer.received + (reading.connection.held if reading.connection else 0)
+            connection = reading.connection
+            # It was greeted after the snapshot was made, so this also notices a new shard.
+            if connection and connection.sharding == Sharding.SHARD and not may_be_shard:
+                raise ShardedError
+            came = transfer.received + (connection.held if connection else 0)
             for data in transfer.take():
                 file.write(data)
             if came > most:
                 most, watch.moved = came, clock()
-            watch.tell(f"{size_text(file.size)} of {size_text(held.size)}")
+            watch.tell(f"{size_text(file.size - file.start)} of {size_text(held.size)}")
         return f"{held.address} has replaced its snapshot" if transfer.changed else ""
 
     def _leader(self, link: Link | None, deadline: float) -> str:

@@ -12,7 +12,7 @@ import stat
 from zlib import crc32
 
 from raftnet.errors import DiskFullError, StorageError
-from raftnet.storage import syncing
+from raftnet.storage import storearchive, syncing
 
 try:
     import fcntl
@@ -24,7 +24,7 @@ SYNC_BYTES = 16 * 1024 * 1024       # written between two syncs: a slow disk is 
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 _FLAGS = (os.O_WRONLY | os.O_CREAT | getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_BINARY", 0)
           | getattr(os, "O_NONBLOCK", 0))      # opening a named pipe must not wait for a reader
-_MAGIC = b"RNSNAP"                  # the first bytes of a backup (storage/snapshot.py)
+_MAGICS = (b"RNSNAP", storearchive.MAGIC)   # the first bytes of a backup (storage/snapshot.py)
 
 
 class PartialFile:
@@ -38,7 +38,8 @@ class PartialFile:
     def __init__(self, path: str, force: bool = False):
         self.path = path
         self.size = 0               # bytes written
-        self.checksum = 0           # CRC-32 of them
+        self.start = 0              # the size after the last restart()
+        self.checksum = 0           # CRC-32 of the bytes written since
         self._partial = path + SUFFIX
         self._force = force
         self._synced = 0
@@ -129,12 +130,14 @@ class PartialFile:
         if not mine:
             raise StorageError(f"{self._partial} is being written by another process")
 
-    def restart(self) -> None:
-        """Forget what was written."""
-        self.size = self.checksum = self._synced = 0
+    def restart(self, keep: int = 0) -> None:
+        """Forget what was written after the first `keep` bytes."""
+        self.size = self.start = keep
+        self.checksum = 0
+        self._synced = min(self._synced, keep)
         try:
-            os.ftruncate(self._handle, 0)
-            os.lseek(self._handle, 0, os.SEEK_SET)
+            os.ftruncate(self._handle, keep)
+            os.lseek(self._handle, keep, os.SEEK_SET)
         except OSError as error:
             raise _storage_error(self._partial, error) from error
 
@@ -172,10 +175,11 @@ def _is_leftover(path: str) -> bool:
     if not stat.S_ISREG(found.st_mode):
         return False
     with open(path, "rb") as file:
-        head = file.read(len(_MAGIC))
+        head = file.read(len(_MAGICS[0]))
+        if any(magic.startswith(head) for magic in _MAGICS):
+            return True
         # After a power loss, data that was not yet synced can read as zeros.
-        return _MAGIC.startswith(head) or (found.st_size <= 2 * SYNC_BYTES
-                                           and not (head + file.read()).strip(b"\0"))
+        return found.st_size <= 2 * SYNC_BYTES and not (head + file.read()).strip(b"\0")
 
 
 def _storage_error(path: str, error: OSError) -> StorageError:

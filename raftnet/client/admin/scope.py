@@ -1,4 +1,4 @@
-"""Checks that a backup or a change of members concerns the shard that the user means.
+"""Checks that a snapshot or a change of members concerns the shard that the user means.
 
 A list of servers may name several shards. These commands are meant for the shard of the first
 address. Shards are numbered from 1, and `nodes.shard` is 0 for an unsharded cluster.

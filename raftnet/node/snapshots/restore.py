@@ -33,6 +33,7 @@ from raftnet.storage.records import HEADER_BYTES
 from raftnet.storage.salvage import BACKUP_ADVICE, Salvage, salvage, salvage_after
 from raftnet.storage.snapshot import SNAPSHOT_NAME, SnapshotFile
 from raftnet.storage.store import Image, Report, Store
+from raftnet.storage.storearchive import refuse_store_archive
 
 LOST_NAME = "lost-messages.jsonl"
 _COUNTERS_SINCE = 2     # the first state version whose snapshots hold deliveries and key versions
@@ -61,6 +62,7 @@ def restore(disk, path: str, address: str, make_node_id: Callable[[], int], conf
                  Pager(config.paging, PageFiles(temporary, is_temporary=True), must_write=True))
     except CorruptFileError:
         refuse_page_file(path)
+        refuse_store_archive(path)
         raise
     finally:
         temporary.close_all()
