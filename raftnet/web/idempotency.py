@@ -4,11 +4,10 @@ The request's command is sent in a *session* whose name is a hash of the method,
 key. The cluster stores the reply until that session expires, 10 minutes after the command was
 executed.
 
-- The query is not part of the name, because it says how something is done, and not what. So a
-  client that repeats its request with a longer `wait` does not get a second message.
-- The path is normalized first, because a proxy may write %7E for ~.
-- The body is not part of the name either, so a stored reply may belong to a different request.
-  client/calls/checkedforms.py detects that as far as a reply can show it.
+The session also stores a *digest* of the request's contents: its query, its body, and the headers
+that change its effect. A request with another digest is refused. The parameter `wait` is left out,
+so that a client can repeat its request with a longer one. The path and the query are normalized
+first, because a proxy may write %7E for ~.
 
 A command continues when its client hangs up, and a second request with the same key waits for the
 first one's reply. Once this process has seen a key's reply, it sends the command only as a
@@ -28,13 +27,13 @@ from collections import Counter
 from collections.abc import Iterable
 from hashlib import sha256
 from typing import Any, NamedTuple
-from urllib.parse import quote_from_bytes, unquote_to_bytes
+from urllib.parse import parse_qsl, quote_from_bytes, unquote_to_bytes, urlencode
 
 from raftnet.client.aio import shardmap
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.aio.idempotent import FirstShard, IdempotentClient, send_idempotent
-from raftnet.client.calls.checkedforms import checked_form, plain_reply
+from raftnet.client.aio.idempotent import FirstShard, IdempotentClient, Identity, send_idempotent
 from raftnet.client.calls.steps import OPERATION_AT, Command, result_of
+from raftnet.client.calls.storedreplies import repeatable, usual_reply
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.errors import (
     ErrorCode,
@@ -44,12 +43,14 @@ from raftnet.errors import (
     RefusedError,
 )
 from raftnet.web.http.messages import Problem, Request
+from raftnet.wire.digests import digest_from
 from raftnet.wire.requests import SESSION_BYTES, Reply
 from raftnet.wire.slots import subjects_of
 from raftnet.wire.statistics import Limit
 
 HEADER = "idempotency-key"
 KEY_CHARACTERS_MAX = 255
+_HEADERS_WITH_EFFECT = ("group", "if-match", "if-none-match")
 # A structured field's string (RFC 8941), or the same text without its quotes.
 QUOTED = re.compile(r'"((?:[ !#-\[\]-~]|\\["\\])+)"')
 PLAIN = re.compile(r"[!#-+\--\[\]-~]+")
@@ -70,10 +71,15 @@ _GONE = (
     "expire after 10 minutes): check whether that request took effect, and use a new key for "
     "a new request"
 )
-_REUSED = (
-    "this Idempotency-Key was used for a different request to this path, so this request "
-    "was not executed: send it with a new key"
-)
+
+
+def _reused() -> Problem:
+    return Problem(
+        422,
+        "this Idempotency-Key was used for a different request to this path, so this request "
+        "was not executed: send it with a new key",
+        code=ErrorCode.DIFFERENT_REQUEST.name,
+    )
 
 
 def read_key(text: str) -> str:
@@ -104,6 +110,18 @@ def session_of(method: str, path: str, key: str, scope: str = "") -> bytes:
     return sha256(text.encode()).digest()[:SESSION_BYTES]
 
 
+def digest_of(request: Request) -> int:
+    """Return the digest of a request's contents. It must be the same in every process and in every
+    version."""
+    parameters = parse_qsl(request.query, keep_blank_values=True, encoding="latin-1")
+    query = sorted((name, value) for name, value in parameters if name != "wait")
+    headers = [(name, request.headers.get(name, "")) for name in _HEADERS_WITH_EFFECT]
+    headers.append(("charset", request.charset.lower()))
+    contents = sha256(f"{urlencode(query)} {urlencode(headers)} ".encode())
+    contents.update(request.body)
+    return digest_from(contents.digest())
+
+
 class _ProcessState(NamedTuple):
     """The state that all tokens of a process share."""
 
@@ -120,7 +138,7 @@ class Idempotency:
     Each token has its own instance, whose `scope` is hashed into its session names, so no token can
     get another's reply. `parent` is the process's own instance, whose limits all tokens share.
 
-    `_under_way` has the task that is sending each session's command. `_seen` has the sessions that
+    `_under_way` has the task that is sending each request's command. `_seen` has the sessions that
     this process has used, each with the time from which its command is only looked up. `_rooms` has
     each shard's _Capacity for new keys.
     """
@@ -138,7 +156,7 @@ class Idempotency:
             self._process_state = _ProcessState(
                 client, seen={}, capacities={}, first_shard=FirstShard()
             )
-        self._under_way: dict[bytes, asyncio.Task[Reply]] = {}  # by session
+        self._under_way: dict[Identity, asyncio.Task[Reply]] = {}
         # The total size of the commands in `_under_way`, by shard; shard 0 without shards.
         self._under_way_bytes: Counter[int] = Counter()
         self._seen = self._process_state.seen
@@ -148,24 +166,22 @@ class Idempotency:
         """Return a client that executes this request's command at most once. Raises Problem."""
         key = read_key(request.headers[HEADER])
         session = session_of(request.method, request.path, key, self._scope)
-        return IdempotentClient(self._client, functools.partial(self._perform, session))
+        identity = Identity(session, digest_of(request))
+        return IdempotentClient(self._client, functools.partial(self._perform, identity))
 
-    async def _perform(self, session: bytes, command: Command[Any]) -> Any:
+    async def _perform(self, identity: Identity, command: Command[Any]) -> Any:
         """Execute the command and return its result, or return the result of its earlier execution.
-        Raises Problem (422) if the stored reply belongs to a different command."""
-        task = self._under_way.get(session)
+        Raises Problem (422) if the key belongs to a different request."""
+        task = self._under_way.get(identity)
         if task is None:
-            # The field `command.command` has the encoded bytes. Replace them with a variant that
-            # gets a more detailed reply. From those details, `plain_reply` below recognizes a reply
-            # that was stored for another command. It then removes the details.
-            task = self._begin(session, command._replace(command=checked_form(command.command)))
+            task = self._begin(identity, command._replace(command=repeatable(command.command)))
         reply = await asyncio.shield(task)  # the command continues if this request is cancelled
         try:
-            return result_of(command, plain_reply(command.command, reply))
-        except MalformedError as error:
-            raise Problem(422, _REUSED) from error
+            return result_of(command, usual_reply(command.command, reply))
+        except MalformedError as error:  # the reply was stored without a digest
+            raise _reused() from error
 
-    def _begin(self, session: bytes, command: Command[Any]) -> asyncio.Task[Reply]:
+    def _begin(self, identity: Identity, command: Command[Any]) -> asyncio.Task[Reply]:
         """Start a task that sends the command. Raises Problem if too many bytes are in flight."""
         encoded = command.command
         size = len(encoded)
@@ -185,24 +201,25 @@ class Idempotency:
         capacities = self._rooms
         if shard not in capacities:
             capacities[shard] = _Capacity(self._process_state.client, shard)
-        task = asyncio.create_task(self._send(session, command, capacities[shard]))
-        self._under_way[session] = task
-        task.add_done_callback(functools.partial(self._ended, session, shard, size))
+        task = asyncio.create_task(self._send(identity, command, capacities[shard]))
+        self._under_way[identity] = task
+        task.add_done_callback(functools.partial(self._ended, identity, shard, size))
         return task
 
-    def _ended(self, session: bytes, shard: int, size: int, task: asyncio.Task[Reply]) -> None:
+    def _ended(self, identity: Identity, shard: int, size: int, task: asyncio.Task[Reply]) -> None:
         """Stop counting a finished command as in flight."""
         self._under_way_bytes[shard] -= size
-        del self._under_way[session]
+        del self._under_way[identity]
         if not task.cancelled():
             task.exception()  # retrieve it, or asyncio would log it if no request is waiting
 
-    async def _send(self, session: bytes, command: Command[Any], capacity: _Capacity) -> Reply:
+    async def _send(self, identity: Identity, command: Command[Any], capacity: _Capacity) -> Reply:
         """Send the command in its session, and return the reply.
 
         The command is only looked up if it may have been executed long ago, or if the cluster has
         no capacity for a new key. Raises Problem if that lookup finds no stored reply.
         """
+        session = identity.session
         now = session_clock()
         why_full = ""
         lookup_only_from = self._seen.get(session)
@@ -223,9 +240,11 @@ class Idempotency:
             # Soon after a cluster was sharded, the key's earlier reply may still be on shard 1.
             # `first_shard` limits the wait for that shard.
             reply = await send_idempotent(
-                self._client, session, command, is_lookup, self._process_state.first_shard
+                self._client, identity, command, is_lookup, self._process_state.first_shard
             )
         except RefusedError as error:
+            if error.code == ErrorCode.DIFFERENT_REQUEST:
+                raise _reused() from error
             if is_new:  # nothing was executed, so the key stays unused
                 self._seen.pop(session, None)
             if error.code != ErrorCode.SESSION_EXPIRED:

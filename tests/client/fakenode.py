@@ -150,9 +150,12 @@ class FakeCluster:
 
     def execute(self, body: bytes, connection, request_id: int) -> bytes | None:
         """As apply, and remember who waits. A leader gives a reply that is kept without looking at
-        anything but where the request begins."""
-        session, first, *_ = requests.decode_request_head(body)
+        anything but where the request begins, and its digest."""
+        session, first, acknowledged, _ = requests.decode_request_head(body)
         with self.lock:
+            digest = digests.digest_in(first, acknowledged, self.machine.state_version)
+            if digests.differ(self.machine.request_digest(session), digest):
+                return self.apply(body)         # the refusal
             waiter, _ = self._waiting.get((session, first), (connection, 0))
             if waiter is not connection and waiter.has_ended():
                 self.cancel_waits(waiter)       # a node's one loop has seen that by now

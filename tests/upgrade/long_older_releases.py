@@ -12,7 +12,7 @@ from pathlib import Path
 
 from raftnet.client import Client
 from raftnet.client.workers.channel import OTHER_VERSION
-from raftnet.wire.operations import STATE_VERSION
+from raftnet.wire.operations import SERVED_SINCE
 from tests.support import forks, launch
 from tests.upgrade import programs
 from tools.processes import LocalCluster, wait_until
@@ -54,7 +54,7 @@ class ChangelogTest(OlderCase):
         client = self.enterContext(Client([node.address for node in upgraded], WAIT_S))
         queue = client.queue("jobs")
         self.assertEqual(queue.describe().leased, 1)
-        self.assertEqual(client.leader_status().state_version, STATE_VERSION)
+        self.assertEqual(client.leader_status().state_version, SERVED_SINCE)
         self.assertEqual(client.kv["colour"], "blue")
         client.release(receipt)
 

@@ -221,16 +221,10 @@ class RepeatsTest(unittest.TestCase):
                 for asked in others:
                     found = self.ask(second_web, route, scene, asked)
                     self.assertLess(found.status, 500, (asked, found))
-                    self.check_repeat(route, found, response, before | stored)
+                    if self.old not in (first_web, second_web):  # the release has no digests
+                        self.assertIn(found.status, (400, 422), (asked, found))
                 self.assertEqual(self.ask(first_web, route, scene, first), response)
                 self.assertLessEqual(scene.stored().items(), stored.items())
-
-    def check_repeat(self, route, found, first, stored):
-        self.assertLessEqual(set(found.ids()), stored.keys(), found)
-        if found.status == 422:
-            self.assertIn(422, route.answers)
-        elif found.status < 300 and route.path in ("/queues/{queue}", "/execute"):
-            self.assertEqual(found.ids(), first.ids())
 
     def test_two_of_todays_processes(self):
         self.repeat_all(self.new, self.other)

@@ -7,6 +7,7 @@ After the nodes' upgrade, a pool and a web process of today share their queues.
 """
 
 import itertools
+import json
 import os
 import shutil
 import signal
@@ -14,12 +15,14 @@ import subprocess
 import sys
 import tempfile
 import unittest
+import urllib.error
 import urllib.request
 from collections import Counter, defaultdict
 from pathlib import Path
 
 from raftnet import VERSION
-from raftnet.client import Client
+from raftnet.client import Client, RefusedError
+from raftnet.wire.operations import STATE_VERSION
 from tests.support import forks, launch
 from tests.support.load import LoadThread
 from tests.upgrade import programs
@@ -124,6 +127,18 @@ class RollingUpgradeTest(unittest.TestCase):
         )
         self.wait_for_progress()
 
+    def check_that_new_features_are_refused(self, new_web):
+        with self.assertRaisesRegex(RefusedError, "upgrade raftnet on all nodes"):
+            self.client.queue("kept").configure(expired="dead-letter")
+        request = urllib.request.Request(
+            f"http://{new_web.address}/queues/kept", b"early", {"Idempotency-Key": "early"}
+        )
+        with self.assertRaises(urllib.error.HTTPError) as raised:
+            urllib.request.urlopen(request, timeout=WAIT_S)
+        with raised.exception as response:
+            self.assertIn("upgrade raftnet on all nodes", json.load(response)["detail"])
+        self.assertEqual(self.client.queue("kept").size().messages, 0)
+
     def test_nothing_is_lost(self):
         old_web = self.enterContext(launch.Web(self.cluster, root=self.old)).start()
         self.poster = Poster(old_web)
@@ -136,17 +151,25 @@ class RollingUpgradeTest(unittest.TestCase):
         producer = self.start("producer", self.old, "rollingshop.py")
         self.wait_for_progress()
 
+        new_web = self.enterContext(launch.Web(self.cluster)).start()
         first, *others = self.cluster.nodes
         self.upgrade(first)
         self.client.transfer(first.address)  # so each version leads members of the other one
         self.wait_for_progress()
+        self.check_that_new_features_are_refused(new_web)
         self.client.transfer(others[-1].address)
+        self.check_that_new_features_are_refused(new_web)
         for node in others:
             self.upgrade(node)
+        self.wait_for(
+            lambda: self.client.leader_status().state_version == STATE_VERSION, "the state is new"
+        )
+        self.client.queue("kept").configure(expired="dead-letter")
+        with urllib.request.urlopen(f"http://{old_web.address}/queues/kept") as response:
+            self.assertEqual(json.load(response)["settings"]["expired"], "dead_letter")
 
         (old_version,) = set(itertools.chain(*self.versions.values()))
         self.assertNotEqual(old_version, VERSION)
-        new_web = self.enterContext(launch.Web(self.cluster)).start()
         self.poster.webs = [old_web, new_web]
         self.start_pool("new pool", self.new)
         self.versions.clear()

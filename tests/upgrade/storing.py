@@ -43,7 +43,9 @@ LEASE_S = DAY_S / 2
 SESSION = b"kept for resume."  # its first request was "once", to the queue "resumed"
 SHOWN = 1_000
 # The numbers of a queue's settings, by state version.
-SETTINGS = {2: range(1, 10), 3: range(1, 11), 4: range(1, 14), 5: range(1, 15), 6: range(1, 15)}
+SETTINGS = {2: range(1, 10), 3: range(1, 11), 4: range(1, 14)} | dict.fromkeys(
+    (5, 6, 7), range(1, 15)
+)
 ANSWER_S = 60.0
 PLOTTED = ("", "plotted", "Käse/1")  # "": all queues together
 # A node that knows the replicated state only as it was before leases, keys and transactions.

@@ -25,7 +25,7 @@ from raftnet.storage.snapshot import SnapshotFile
 from raftnet.web.page.events import Events
 from raftnet.web.page.rings import Rings
 from raftnet.wire import commands, requests
-from raftnet.wire.operations import OPERATION_SINCE, STATE_VERSION
+from raftnet.wire.operations import OPERATION_SINCE, SERVED_SINCE, STATE_VERSION
 from raftnet.wire.queuecommands import Expired, Setting
 from tests.support import forks
 from tests.thorough import runs
@@ -152,7 +152,7 @@ class NodesTest(StoredCase):
         addresses = self.start("three/1", "three/2")
         self.assert_listing(addresses, "three")
         with Client(addresses) as client:
-            self.assertEqual(client.leader_status().state_version, STATE_VERSION)
+            self.assertEqual(client.leader_status().state_version, SERVED_SINCE)
 
     def test_three_nodes_of_which_one_heals(self):
         addresses = self.start("three/1", "three/2", "three/3")

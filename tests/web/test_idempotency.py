@@ -96,7 +96,7 @@ class RepeatedTest(OnceCase):
             ("POST", "/queues/default/lease", b""),
             ("POST", "/queues/default/take", b""),
             ("PUT", "/kv/k", b"blue"),
-            ("PUT", "/kv/k?ttl=900", b"red"),
+            ("PUT", "/kv/other?ttl=900", b"red"),
             ("POST", "/execute", b'[{"put": "x", "value": "1"}]'),
         ):
             with self.subTest(path=path):
@@ -121,7 +121,7 @@ class RepeatedTest(OnceCase):
         self.assertEqual((await self.other.ask("PUT", "/kv/k", "2", b"2", "*")).status, 200)
         self.assertEqual(self.left(), ["a"])
 
-    async def test_the_query_and_how_the_path_is_written_make_no_other_request(self) -> None:
+    async def test_the_wait_and_how_the_path_is_written_make_no_other_request(self) -> None:
         await self.put("a", "b")
         found = [
             (await self.web.ask("POST", path, "1")).body

@@ -20,8 +20,7 @@ Some features are more than requests and results:
 
 These files have special subjects:
 
-- checkedforms.py: the commands that are sent with an Idempotency-Key, and the checks of their
-  stored replies.
+- storedreplies.py: the stored replies to the commands that are sent with an Idempotency-Key.
 - routing.py, store.py, recovery.py: following MOVED; adding and syncing shards; restored and lost
   shards.
 - moves.py: moves of slots, whose mover server/moverprocess.py starts.

@@ -22,7 +22,7 @@ from typing import NamedTuple
 from zlib import crc32
 
 from raftnet.errors import ErrorCode, MalformedError
-from raftnet.wire import frames, requests, slots
+from raftnet.wire import digests, frames, requests, slots
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation, Per, select
 from raftnet.wire.requests import Reply
@@ -83,12 +83,13 @@ class ClientSession:
     with every earlier one acknowledged; `request_ids` numbers the frames, and is shared by all that
     send on one connection. `resumed`: somebody may have sent the next command before, under the
     same number, so that only an answer tells what became of it; `late`: so long ago that the
-    session may have ended, so that the command must not open it anew. One thread.
+    session may have ended, so that the command must not open it anew; `digest`: of the first
+    request (wire/digests.py). One thread.
     """
 
     def __init__(self, session: bytes | None = None, next_sequence: int = 1,
                  request_ids: Iterator[int] | None = None, resumed: bool = False,
-                 late: bool = False):
+                 late: bool = False, digest: int = 0):
         self.session = os.urandom(requests.SESSION_BYTES) if session is None else session
         assert len(self.session) == requests.SESSION_BYTES and next_sequence >= 1
         self.next_sequence = next_sequence      # of the next command submitted
@@ -105,7 +106,9 @@ class ClientSession:
         self._sendings: dict[int, _Frame] = {}  # request ids on this connection
         self._resend = False                    # what is in _frames must be sent (again)
         self._resumed = resumed                 # the next frame is what may have been sent before
-        self._late = late
+        # What the next frame has in place of `acknowledged`; 0: nothing. A session that has ended
+        # answers SESSION_EXPIRED to what acknowledges anything.
+        self._opening = digest | digests.LATE * late if digest else next_sequence * late
         self._answers: list[Reply] = []
 
     # --- commands in
@@ -177,7 +180,7 @@ class ClientSession:
         `now` in seconds, of a clock that counts suspension. Sets `overdue` where something ought
         to be sent again and may not.
         """
-        if len(self._waiting) == 1 and not (self._late or self.overdue or self._frames and (
+        if len(self._waiting) == 1 and not (self._opening or self.overdue or self._frames and (
                 self._resend or len(self._frames) >= IN_FLIGHT_FRAMES_MAX
                 or self._frames_bytes >= IN_FLIGHT_BYTES_MAX)):
             return self._output_alone(now)
@@ -236,9 +239,7 @@ class ClientSession:
         left = len(self._waiting)
         self._waiting_bytes -= size
         first = self.next_sequence - left - len(chunk)
-        # A session that has ended answers SESSION_EXPIRED to what acknowledges anything.
-        acknowledged = first if self._late else self.acknowledged
-        self._late = False
+        acknowledged, self._opening = self._opening or self.acknowledged, 0
         body = requests.encode_request(self.session, first, acknowledged, chunk)
         frame = _Frame(first, len(chunk), body)
         frame.unknown, self._resumed = self._resumed, False

@@ -16,7 +16,8 @@ from raftnet.errors import ErrorCode
 from raftnet.machine.cost import REPLY_BYTES, SIMPLE, guess
 from raftnet.machine.machine import Applied, Machine
 from raftnet.node.serving.costly import CostlyRequests
-from raftnet.wire import commands
+from raftnet.wire import commands, digests
+from raftnet.wire.digests import DIGEST_MIN
 from raftnet.wire.durations import QUICK_MS, Durations
 from raftnet.wire.frames import Kind
 from raftnet.wire.operations import Memory, Operation, select
@@ -54,8 +55,9 @@ class Waiter:
     """Who waits for one request's reply. A retry puts its own connection in the place."""
 
     __slots__ = ("client", "request_id", "session", "first_sequence", "next_sequence", "before",
-                 "after", "is_applied", "growth")
+                 "after", "is_applied", "growth", "digest")
     is_applied: bool        # set only for the leader's own commands
+    digest: int             # set only if the request has one (wire/digests.py)
 
     def __init__(self, client: object, request_id: int, session: bytes, first_sequence: int,
                  next_sequence: int = 0, before: "Waiter | None" = None, growth: int = 0):
@@ -247,6 +249,10 @@ class Gateway:
             if (reply_bytes := self.gate.admits(waiter, body) if self.gate else 0) is not None:
                 self._append(body, waiter, reply_bytes)
             return True
+        digest = acknowledged >= DIGEST_MIN and digests.digest_in(
+            first, acknowledged, self._machine.state_version)
+        if digest:
+            acknowledged &= digests.LATE
         newest = self._sessions.get(session)
         if newest is None:
             last = self._machine.last_sequence(session)
@@ -264,6 +270,8 @@ class Gateway:
             next_sequence = newest.next_sequence
         waiter = Waiter(client, request_id, session, first, first + count, newest,
                         size * _GROWTH_FACTOR)
+        if digest:
+            waiter.digest = digest
         if first != next_sequence:
             if first > next_sequence and self.gate is not None and self.gate.holds(waiter, body):
                 return True
@@ -331,7 +339,11 @@ class Gateway:
         earlier = newest
         while earlier is not None and earlier.first_sequence != first:
             earlier = earlier.before
-        if earlier is not None:                     # under way
+        first_digest = getattr(earlier, "digest", 0) or self._machine.request_digest(session)
+        if digests.differ(first_digest, getattr(waiter, "digest", 0)):
+            self.refuse(waiter.client, waiter.request_id, ErrorCode.DIFFERENT_REQUEST,
+                        "this session began with a request that has another digest")
+        elif earlier is not None:                   # under way
             earlier.client, earlier.request_id = waiter.client, waiter.request_id
         elif self._machine.is_waiting(session, first):
             self._let_wait(waiter)      # its client may be gone: a quorum was heard meanwhile
@@ -400,7 +412,7 @@ class Gateway:
             yield
 
     def time_passes(self) -> None:
-        """A deadline of the machine is due: a batch must carry the time, if none is on its way."""
+        """Let a batch carry the time, if none is on its way."""
         if self.is_idle:
             self._internal(commands.encode_time())
 

@@ -13,7 +13,7 @@ from raftnet.config import WireConfig
 from raftnet.errors import RaftnetError
 from raftnet.web import idempotency
 from raftnet.web.api import rights
-from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route, Schema
+from raftnet.web.api.routes import IDEMPOTENCY_KEY, KEY_REUSED, Answer, Parameter, Route, Schema
 from raftnet.web.api.schemas import COMPONENTS, ref
 
 _PROBLEM = {"application/problem+json": {"schema": ref("Problem")}}
@@ -59,8 +59,8 @@ _REQUEST_HEADERS: dict[str, tuple[str, Schema]] = {
     _IF_NONE_MATCH_OF_PUT: ("set the key only if it does not exist", {"const": "*"}),
     IDEMPOTENCY_KEY: (
         (
-            "a request that is retried with the same key is executed only once; use a "
-            "new key for each new request, because not every difference is detected"
+            "a request that is retried with the same key is executed only once; a "
+            "different request with that key is refused"
         ),
         {
             "type": "string",
@@ -144,8 +144,11 @@ def _operation(route: Route) -> dict[str, Any]:
     parameters = _path_parameters(route)
     parameters += [_query_parameter(parameter) for parameter in route.parameters]
     parameters += _header_parameters(route)
+    answers = dict(route.answers)
+    if IDEMPOTENCY_KEY in route.headers:
+        answers.setdefault(422, KEY_REUSED)
     responses = {}
-    for status, documented_response in sorted(route.answers.items()):
+    for status, documented_response in sorted(answers.items()):
         responses[str(status)] = _response(status, documented_response)
     responses["default"] = {"description": "the request was refused or failed", "content": _PROBLEM}
     handler = route.answer

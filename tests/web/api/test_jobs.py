@@ -86,7 +86,8 @@ class Groups(QueueCase):
             headers = {"idempotency_key": f"k{number}"} if key else {}
             answer = await self.post(target, str(number), **headers)
             if key or "dedup" in query:
-                self.assertEqual((await self.post(target, "x", **headers)).body, answer.body)
+                again = await self.post(target, str(number) if key else "x", **headers)
+                self.assertEqual(again.body, answer.body)
             ids.append(int(answer.body))
         step = {"enqueue": self.name, "messages": ["8"], "group": "g", "keep": "1h"}
         ids += (await self.post("/execute", json.dumps([step]))).json[0]["ids"]

@@ -132,12 +132,15 @@ class ChangeTest(MessagesCase):
         )
         self.assertEqual(await self.states(), {a: "leased"})
 
-    async def test_an_idempotency_key_repeats_the_reply_only_for_the_same_ids(self):
+    async def test_an_idempotency_key_repeats_the_reply_and_refuses_other_ids(self):
         a, b = await self.queue.enqueue_batch(["a", "b"])
-        for number in (a, a, b):
-            found = await self.post(f"{self.path}/cancel?ids={number}", idempotency_key="k")
-            self.assertEqual(found.body.decode(), f"{number} cancelled\n")
-        self.assertEqual(await self.states(), {})
+        for _ in range(2):
+            found = await self.post(f"{self.path}/cancel?ids={a}", idempotency_key="k")
+            self.assertEqual(found.body.decode(), f"{a} cancelled\n")
+        for query in (f"ids={b}", f"ids={b}&running"):
+            found = await self.post(f"{self.path}/cancel?{query}", idempotency_key="k")
+            self.assertEqual(found.status, 422)
+        self.assertEqual(await self.states(), {b: "ready"})
 
     async def test_wrong_ids_change_nothing(self):
         a = await self.queue.enqueue("a")
