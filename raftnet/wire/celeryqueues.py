@@ -3,6 +3,8 @@
 Only the name distinguishes them from an application's queues, because Celery's workers store
 nothing else about them. Each kind of name has a random part, which a name that a person has chosen
 lacks. Any `global_keyprefix` may come first.
+
+The state machine uses `is_celery_internal`, so a change to it needs a new state version.
 """
 
 import re

@@ -233,7 +233,7 @@ class RandomJobsTest(JobHistoryCase, RandomWorkTest):
     """The same with groups, limits, results, topics and schedules, and their invariants. Another
     machine is loaded from a snapshot at random points, and must continue like the first."""
 
-    seeds = runs(3, 12, longest=30)
+    seeds = runs(5, 12, longest=30)
     test_every_event_has_its_place_in_the_history = None        # the base class shows that
 
     @only_thorough

@@ -96,6 +96,13 @@ class ExpiryTest(QueueCase):
         self.clock(TTL_MS)
         self.assertEqual((self.bodies(b"graves"), self.bodies(b"graves.dead")), ([], []))
 
+    def test_the_command_queue_of_a_killed_celery_worker_vanishes(self):
+        name = b"celery@host.celery.pidbox.5f0c9a1e"
+        self.put(b"ping", queue=name, ttl_ms=TTL_MS)
+        self.lease(queue=name)
+        self.clock(TTL_MS)
+        self.assertEqual(self.machine.executor.queues.by_name, {})
+
     def test_the_explicit_setting_needs_version_7(self):
         command = queuecommands.encode_configure(b"q", {Setting.EXPIRED: Expired.DEAD_LETTER})
         listed = commands.encode_execute([command])

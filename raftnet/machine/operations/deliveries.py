@@ -24,6 +24,7 @@ from raftnet.machine.contents.settings import DEFAULTS, Settings, default_dead_l
 from raftnet.machine.operations import groupsandjobs
 from raftnet.machine.operations.handlers import LIMIT, OK, REPLY_FULL, Result
 from raftnet.wire import jobs
+from raftnet.wire.celeryqueues import is_celery_internal
 from raftnet.wire.listings import WAITING_SINCE
 from raftnet.wire.operations import BEGUN_WORK_SINCE
 from raftnet.wire.queuecommands import Expired
@@ -499,15 +500,17 @@ class Deliveries:
         queue.dedup.remove_first()
         self._executor.dedup_count -= 1
 
-    def _buries(self, queue: Queue, message: Message) -> bool:
+    def _buries(self, name: bytes, queue: Queue, message: Message) -> bool:
         """Return whether the queue's settings make a dead letter of this expired message."""
         settings = queue.settings or DEFAULTS
         if settings.buries_expired:
             return True
         # Each counted attempt and each wait has left a history. A dead letter has one too, but its
-        # time to live is its retention period.
+        # time to live is its retention period. Celery's commands and events are no work, and their
+        # queues must vanish with the process that made them.
         return bool(message.events and not message.origin and settings.expired == Expired.AUTO
-                    and self._executor.state_version >= BEGUN_WORK_SINCE)
+                    and self._executor.state_version >= BEGUN_WORK_SINCE
+                    and not is_celery_internal(name))
 
     def _time_out(self, name: bytes, queue: Queue, message: Message,
                   is_inside: bool = True) -> None:
@@ -515,7 +518,7 @@ class Deliveries:
         letter. Where that was the last that happened to it too, it is gone: queues could send it
         round in a circle for ever.
         """
-        dead = self.dead_letters_of(name, queue) if self._buries(queue, message) else b""
+        dead = self.dead_letters_of(name, queue) if self._buries(name, queue, message) else b""
         executor = self._executor
         if message.tags:
             executor.groups_and_jobs.fail(name, queue, message, groupsandjobs.EXPIRED,
