@@ -48,12 +48,12 @@ class AsyncQueue:
 
     A dequeue or lease that is cancelled ends at once, although the cluster may already have handed
     it a message. If the same call is repeated within 0.2 s, it gets that message. Otherwise the
-    client puts the message back in the queue. If that fails, a leased message is redelivered when
-    its lease expires, and a dequeued one is passed to the event loop's exception handler, which
-    logs it.
+    client releases the message, which keeps its id, its group and its position. If that fails, the
+    message is redelivered when its lease expires. A dequeue that must wait uses a lease too.
 
-    A leased message is put back at its old position. A dequeued one is enqueued again at the front,
-    with a new id, without its group, and no longer as a job. So use `lease` for groups and jobs.
+    The exception is a dequeue that is cancelled during the one request that removes its message.
+    That message is enqueued again at the front, with a new id, without its group, and no longer as
+    a job. If that fails, it is passed to the event loop's exception handler, which logs it.
     """
 
     def __init__(self, client: AsyncRunner, name: str) -> None:
