@@ -4,9 +4,9 @@ Rules: while the members run programs of several versions, the replicated state 
 version that all of them know, and a command of a newer one gets status UNKNOWN on every node alike:
 on an old program because it does not know the operation, on a new one because its number is
 replaced here, before anything looks at the command, by one that is never given. So is the number
-of a setting that is newer or has a newer value, which is malformed on an old program. Lengths stay as
-they are, so that whatever is malformed is so on every node. Called only while the state is behind
-this program; else it costs a comparison a batch.
+of a setting that is newer or has a newer value, which is malformed on an old program. Lengths stay
+as they are, so that whatever is malformed is so on every node. Called only while the state is
+behind this program; else it costs a comparison a batch.
 """
 
 from raftnet.wire import queuecommands

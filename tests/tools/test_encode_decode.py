@@ -441,7 +441,7 @@ class Streams(unittest.TestCase):
                  'OK 5:"a" (ready)'),
                 (listings.encode_waiters_result(1, [(b"me", 1, 9)]), "OK 1 waiting me"),
                 (queueresults.encode_outcomes_result([0, 3]), "OK done ready"),
-                (queueresults.encode_describe_with_result(older), "expired dead_letter"),
+                (queueresults.encode_describe_with_result(older), "expired auto"),
                 (queueresults.encode_describe_with_result(newer), "behind 8 groups 9")):
             (line,) = decode(encode_frame(Kind.REPLY, 1,
                                           requests.encode_reply_results(1, [(0, payload)])))

@@ -179,12 +179,7 @@ class MessageLoader:
                 raise MalformedError("invalid snapshot: a message's enqueue time is in the future")
         tags, marks = b"", ()
         if self._has_tags:
-            flags_at = offset
-            tags, marks, offset = self._take_flagged(piece, offset)
-            if piece[flags_at] & _WAITED:
-                if events or not expires_ms:
-                    raise MalformedError("invalid snapshot: a message has invalid flags")
-                events = WAITED
+            tags, marks, events, offset = self._take_flagged(piece, offset, events)
         if name != self._name:
             self._begin(name)
         if not (1 <= message_id <= place < self._executor.next_message_id
@@ -322,15 +317,18 @@ class MessageLoader:
         counter = delivery if delivery <= COUNTER_MASK else delivery - first_delivery(self._name)
         return 1 <= counter < self._executor.leases.next_delivery
 
-    def _take_flagged(self, piece: bytes, offset: int) -> tuple[bytes, tuple[int, ...], int]:
-        """Return the tags and the marks that end an item, and the offset after them."""
+    def _take_flagged(self, piece: bytes, offset: int,
+                      events: History) -> tuple[bytes, tuple[int, ...], History, int]:
+        """Return the tags and the marks that end an item, its history, and the offset after it."""
         flags = piece[offset] if offset < len(piece) else -1
-        if not 0 <= flags <= self._flags_max:
+        if not 0 <= flags <= self._flags_max or flags & _WAITED and events:
             raise MalformedError("invalid snapshot: a message has invalid flags")
+        if flags & _WAITED:
+            events = WAITED
         tags, offset = self._take_tags(piece, offset + 1) if flags & _TAGGED else (b"", offset + 1)
         if flags & _MARKED:
-            return tags, take(_MARKS, piece, offset), offset + _MARKS.size
-        return tags, (), offset
+            return tags, take(_MARKS, piece, offset), events, offset + _MARKS.size
+        return tags, (), events, offset
 
     def _take_tags(self, piece: bytes, offset: int) -> tuple[bytes, int]:
         """Return a group and a keep time as `Message.tags`, and the offset after them."""

@@ -1,5 +1,4 @@
-"""The sections of a snapshot about clients: waiting requests, sessions and their digests, and closed
-sessions.
+"""The sections of a snapshot about clients: waiting requests, sessions, digests, closed sessions.
 
 A session stores the replies to its recent requests, for retries. A request is identified by its
 session and its first sequence number, and the list `firsts` has that number for each reply. A

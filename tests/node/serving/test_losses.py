@@ -68,6 +68,7 @@ class LosingTest(LossesCase):
         self.assert_losing("jobs hang or fail")
 
     def test_a_consumer_that_always_fails(self):
+        self.configure(expired=queuecommands.Expired.DROP)
         for _ in range(12):
             self.put(b"job", ttl_ms=30 * SECOND)
             self.nack(self.lease()[0], delay_ms=40 * SECOND)

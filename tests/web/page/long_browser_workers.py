@@ -120,6 +120,12 @@ class FormsTest(unittest.TestCase):
     def field(self, option):
         return f"document.querySelector('#setting-{option}').value"
 
+    def choose_expired(self, value):
+        self.page.run(
+            f"(each => {{ each.value = '{value}'; each.dispatchEvent(new Event('input')); }})"
+            "(document.querySelector('#setting-expired'))"
+        )
+
     def save(self):
         self.page.click("text=Save settings")
         self.page.wait("!document.querySelector('.settings label b')")
@@ -138,10 +144,7 @@ class FormsTest(unittest.TestCase):
         page.sees(f"Not saved: ttl: '{MARKUP}' is not a duration")
         self.assertEqual(page.run(self.field("ttl")), MARKUP)
         page.type("#setting-ttl", "90s")
-        page.run(
-            "(each => { each.value = 'drop'; each.dispatchEvent(new Event('input')); })"
-            "(document.querySelector('#setting-expired'))"
-        )
+        self.choose_expired("drop")
         self.save()
         self.assertEqual(
             json.loads(page.run("bodies.at(-1)")),
@@ -154,19 +157,15 @@ class FormsTest(unittest.TestCase):
         page.wait(f"{self.field('ttl')} === '1m30s'")
         self.assertNotIn("Not saved", page.text)
 
-    def test_the_settings_say_when_expired_messages_are_dropped(self):
-        dropped = "Dropped until you enter expiring.dead in the field Dead-letter queue"
+    def test_expired_messages_can_be_kept(self):
         queue = self.client.queue("expiring")
-        queue.configure(expired="dead-letter")
+        queue.configure(ttl="1h")
         page = self.open("queues/expiring")
         page.click("text=Settings")
-        page.sees(dropped)
-        page.type("#setting-dead-letter", "expiring.dead")
+        page.wait(f"{self.field('expired')} === 'auto'")
+        self.choose_expired("dead-letter")
         self.save()
-        self.assertEqual(queue.describe().settings["dead_letter"], "expiring.dead")
-        page.sees("Dead-lettering needs a name in the field Dead-letter queue")
-        queue.configure(dead_letter="")
-        page.sees(dropped)
+        self.assertEqual(queue.describe().settings["expired"], "dead-letter")
 
     def test_shown_settings_can_be_typed_in_again(self):
         odd = self.client.queue("odd")
