@@ -192,6 +192,10 @@ class BackupTest(ClusterTest):
         self.enterContext(mock.patch.object(backup, "PART_BYTES", 16_000))
         self.enterContext(mock.patch.object(backup, "PAUSE_S", 0.0))
         self.cluster.snapshot_bytes = PARTS * 16_000 - 7
+        # A backup first asks for the map of shards. The scripts below begin after that.
+        self.leader.handlers[Kind.READ] = lambda body: (
+            Kind.READ_REPLY, requests.encode_read_reply(
+                0, *self.cluster.machine.read(requests.decode_read(body)[1])))
 
     def save(self, timeout_s: float = 10.0, **options):
         return self.client(timeout_s).backup(self.path, progress=self.told.append, **options)
