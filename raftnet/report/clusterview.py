@@ -12,7 +12,7 @@ from raftnet.client.values.poolfigures import Figures
 from raftnet.raft.membership import quorum
 from raftnet.report.backlogs import Backlogs
 from raftnet.report.rollcall import hears_a_quorum
-from raftnet.report.statusview import Refusal, duration
+from raftnet.report.statusview import IpOfServer, Refusal, duration
 from raftnet.wire.memory import MemoryUse
 from raftnet.wire.requests import NO_CLUSTER, UNKNOWN_AGE, MemberStatus, NodeStatus
 from raftnet.wire.shards import ShardMap, View
@@ -42,6 +42,10 @@ class Look(NamedTuple):
     def answered(self) -> dict[str, NodeStatus]:
         """The nodes that answered, by the address asked."""
         return {a: s for a, s in self.found.items() if isinstance(s, NodeStatus)}
+
+    def lists(self, address: str) -> bool:
+        """Whether the servers include that key of `found`, perhaps through a host name."""
+        return address in self.servers or isinstance(address, IpOfServer)
 
 
 @dataclass(slots=True)
@@ -191,7 +195,7 @@ class ClusterView:
         found: dict[bytes, list[str]] = {}
         for asked, status in self.look.answered.items() if self.view else ():
             if (status.cluster_id == self.cluster_id
-                    or asked in self.strangers and asked in self.look.servers):
+                    or asked in self.strangers and self.look.lists(asked)):
                 found.setdefault(status.cluster_id, []).append(asked)
         return found
 

@@ -9,6 +9,8 @@ from collections.abc import Callable, Mapping
 
 from raftnet.client.admin.progress import sending_text, share_text, target_text
 from raftnet.client.blocking.link import ask_node
+from raftnet.client.blocking.lookups import ip_addresses
+from raftnet.client.core.choice import CHOICE_S
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import ErrorCode, RaftnetError, RefusedError
 from raftnet.raft.membership import QUORUM_RULE_NAMES, quorum
@@ -30,6 +32,10 @@ class Refusal(str):
     leader: str | None = None       # if the node named one
 
 
+class IpOfServer(str):
+    """An address that was asked because a host name among the servers resolves to it."""
+
+
 def ask_all(endpoint: Endpoint, timeout_s: float, follow: bool, deadline: float = math.inf,
             earlier: Mapping[str, NodeStatus | str] | None = None) -> dict[str, NodeStatus | str]:
     """Each node's status, or why there is none. With `follow`, also the nodes that they name:
@@ -46,7 +52,29 @@ def ask_all(endpoint: Endpoint, timeout_s: float, follow: bool, deadline: float 
             return [answer.leader]
         return []
 
-    return RollCall(ask, further, timeout_s, earlier or {}).run(endpoint.servers)
+    found = RollCall(ask, further, timeout_s, earlier or {}).run(endpoint.servers)
+    limit_s = min(timeout_s, CHOICE_S)
+    if follow and (ips := _ips_of_lone_servers(endpoint, found, limit_s)):
+        node_ids = {each.node_id for each in found.values() if isinstance(each, NodeStatus)}
+        for address, status in RollCall(ask, further, limit_s, {}).run(ips).items():
+            if isinstance(status, NodeStatus) and status.node_id not in node_ids:
+                node_ids.add(status.node_id)
+                found[IpOfServer(address) if address in ips else address] = status
+    return found
+
+
+def _ips_of_lone_servers(endpoint: Endpoint, found: Mapping[str, NodeStatus | str],
+                         limit_s: float) -> list[str]:
+    """Return the IP addresses of each host name that has several, and whose answer names no other
+    member. Further nodes may be there."""
+    ips = []
+    for server in dict.fromkeys(endpoint.servers):
+        status = found[server]
+        if isinstance(status, NodeStatus) and len(status.members) <= 1:
+            ips_of_server = ip_addresses(server, limit_s)
+            if len(ips_of_server) > 1:
+                ips += ips_of_server
+    return ips
 
 
 def named_by(status: NodeStatus) -> list[str]:

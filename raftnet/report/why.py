@@ -369,7 +369,7 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
                       f"To move the node into cluster {cluster}, copy the data that you need, stop "
                       f"it, and start it with a new data directory and --join {now.contact}")
             yield Finding("lone_founder", f"{text} and is its only member",
-                          advice, bool(member) or address in now.look.servers, address)
+                          advice, bool(member) or now.look.lists(address), address)
         else:
             others = ", ".join(m.address for m in status.members if m.node_id != status.node_id)
             yield Finding("other_cluster", f"{text}, together with {others}",

@@ -15,8 +15,8 @@ from raftnet.wire.requests import check_end, pack_string, unpack_head, unpack_st
 # Part of the text of the NOT_LEADER error with which a follower refuses an expired token. Only the
 # leader's verdict is final.
 EXPIRED_HERE = "has expired by this node's clock"
-# Part of the text of the UNAUTHENTICATED error with which a lone node that has never stored anything
-# refuses a token. The client may have other addresses, at which the token is known.
+# Part of the text of the UNAUTHENTICATED error with which a lone node that has never stored
+# anything refuses a token. The client may have other addresses, at which the token is known.
 EMPTY_NODE = "whose only node is empty"
 
 _REPLY = struct.Struct(">BQ")  # role, expires_ms

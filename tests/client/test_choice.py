@@ -3,14 +3,16 @@
 The nodes are fake. tests/membership/test_lone_nodes.py has real ones.
 """
 
+import asyncio
 import socket
 import sys
 import types
 from unittest import mock
 
-from raftnet.client import Client, Endpoint, NoAnswerError, RefusedError
+from raftnet.client import AsyncClient, Client, Endpoint, NoAnswerError, RefusedError
 from raftnet.client.core import choice
 from raftnet.errors import ErrorCode
+from raftnet.report.statusview import ask_all
 from raftnet.wire import auth, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.greeting import Sharding
@@ -249,6 +251,23 @@ class HostNameTest(ChoiceCase):
         second = lone.cluster.node()
         lone.cluster.names[second.address] = lone.address
         self.assert_uses(self.client(self.name(lone, second)), lone)
+
+
+class DiagnosisTest(ChoiceCase):
+    def test_status_asks_no_further_address_of_a_larger_cluster(self):
+        frozen = Frozen(self)
+        ask_all(Endpoint((self.name(self.leader, frozen),)), LIMIT_S, follow=True)
+        self.assertEqual(frozen.received(), [])
+
+    def test_polling_a_name_moves_on_from_a_node_without_a_cluster(self):
+        name = self.name(self.joining(), self.leader)
+
+        async def poll():
+            async with AsyncClient([name], LIMIT_S) as client:
+                client.keep_connections()
+                return [(await client.status(name)).cluster_id for _ in range(3)]
+
+        self.assertEqual(asyncio.run(poll()), [NO_CLUSTER, *[self.cluster.cluster_id] * 2])
 
 
 class AsyncTest(OnAsyncClient, NewClientTest, CostTest, BoundClientTest, HostNameTest):

@@ -7,7 +7,11 @@ import urllib.request
 from raftnet import Client, RefusedError
 from raftnet.client.blocking.connection import Connection
 from raftnet.client.core.clocks import clock
+from raftnet.client.core.endpoint import Endpoint
+from raftnet.report.clusterview import ClusterView
+from raftnet.report.why import look_around
 from raftnet.wire.greeting import Sharding
+from tests.client import test_dialling
 from tests.support.launch import WAIT_S, Web, mqclient
 from tests.support.secretfiles import secret_file
 from tools.processes import LocalCluster
@@ -16,6 +20,8 @@ REFUSAL = "the servers belong to different clusters"
 
 
 class LoneNodesTest(unittest.TestCase):
+    name = test_dialling.DiallingCase.name
+
     def start(self, count, secret=None):
         cluster = self.enterContext(LocalCluster(count, founders=False, secret=secret))
         for address in cluster.addresses:
@@ -53,8 +59,13 @@ class LoneNodesTest(unittest.TestCase):
         self.assertEqual(mqclient([third, first], "add", third).returncode, 0)
         self.assertEqual(mqclient([third], "dequeue").stdout, "a\n")
 
-    def test_members_set_joins_them(self):
-        servers = self.start(2).addresses
+    def test_why_sees_them_behind_a_host_name_and_members_set_joins_them(self):
+        cluster = self.start(2)
+        servers = cluster.addresses
+        name = self.name(*cluster.nodes)
+        look = look_around(Endpoint((name,)), WAIT_S)
+        self.assertRegex(ClusterView(look).split_text, f"2 different.*{name}.*{servers[1]}")
+
         done = mqclient(servers, "members", "--set", ",".join(servers))
         self.assertEqual(done.returncode, 0, done.stderr)
 

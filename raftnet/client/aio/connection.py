@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, cast
 
 from raftnet.client.aio.dialling import run_choice, run_race
 from raftnet.client.blocking.sockets import Dial
-from raftnet.client.core import authentication
+from raftnet.client.core import authentication, silences
 from raftnet.client.core.authentication import Frame
 from raftnet.client.core.choice import ClusterChoice
 from raftnet.client.core.clocks import clock
@@ -53,6 +53,7 @@ class AsyncConnection(asyncio.BufferedProtocol):
 
     def __init__(self, address: str, won: Dial) -> None:
         self.address = address
+        self.socket_address = won.socket_address
         self.grant = ROOT_GRANT  # the connection's rights: all, unless a token limits them
         self.cluster_id = NO_CLUSTER
         self.name = ""  # the node's own name: its address for other nodes
@@ -389,14 +390,16 @@ async def ask_node(
             if connection is None:
                 connection = await _dial_until_token_is_known(endpoint, deadline)
                 await _exchange(connection, read)
-        if idle is not None:
+        if connection.cluster_id == NO_CLUSTER:  # next time, prefer another node of a host name
+            silences.note(silences.overtaken_at, connection.socket_address, clock())
+        elif idle is not None:
             idle.keep(connection)
             connection = None  # so that it is not closed below
     except (OSError, FrameError, MalformedError) as error:
         # `known=True` says that the request had no effect, as is true of any read.
         raise NoAnswerError(f"{address}: {describe_os_error(error)}", known=True) from error
     finally:
-        if connection is not None:  # the request has failed, or there is no pool
+        if connection is not None:  # the request has failed, or its connection is not kept
             connection.close()
             if idle is not None:
                 idle.drop(address)  # the other idle connections to this node may be dead too

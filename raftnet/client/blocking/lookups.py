@@ -10,7 +10,7 @@ from raftnet.client.core.networkerrors import is_foreign
 from raftnet.client.core.process import Process, this_process
 from raftnet.client.core.race import AddressInfo
 from raftnet.errors import MalformedError
-from raftnet.wire.address import parse_address
+from raftnet.wire.address import format_address, parse_address
 
 
 def numeric_infos(address: str) -> Sequence[AddressInfo]:
@@ -73,3 +73,17 @@ def look_up(address: str) -> LookUp:
     if lookup is None or lookup.is_done:
         lookup = _running[key] = LookUp(address)
     return lookup
+
+
+def ip_addresses(address: str, limit_s: float) -> list[str]:
+    """Return each IP address of a host name, with its port. The list is empty if the host is no
+    name, or if its look-up fails or takes longer than `limit_s`."""
+    if numeric_infos(address):
+        return []
+    lookup = look_up(address)
+    lookup.wait(limit_s)
+    try:
+        infos = lookup.result()
+    except OSError:
+        return []
+    return [format_address(*socket_address[:2]) for *_, socket_address in infos]

@@ -5,9 +5,9 @@ A client is *bound* to one cluster for its whole life. A node that is started wi
 Such a node can answer in place of the intended cluster: while it waits for `raftnet add`, after it
 has lost its disk, or by mistake.
 
-A node's greeting shows whether it is lone or unused. Before a client binds to such a node, it greets
-all its other addresses. It then passes over the unused nodes, and refuses to choose between two
-clusters. Any other cluster is used at once, so the usual client greets only one node.
+A node's greeting shows whether it is lone or unused. Before a client binds to such a node, it
+greets all its other addresses. It then passes over the unused nodes, and refuses to choose between
+two clusters. Any other cluster is used at once, so the usual client greets only one node.
 """
 
 import math

@@ -61,8 +61,8 @@ _MEANING = {int(code): text for code, text in ERROR_MEANING.items()}
 
 
 class _BystanderError(FrameError):
-    """The node belongs to another shard, or is empty. That is no reason for the outage of the link's
-    own cluster, so it does not replace an earlier problem in error texts."""
+    """The node belongs to another shard, or is empty. That is no reason for the outage of the
+    link's own cluster, so it does not replace an earlier problem in error texts."""
 
 
 class Step(NamedTuple):

@@ -11,7 +11,7 @@ _ENTRIES_MAX = 256
 
 # By a node's address: when it last left a call unanswered. Times are those of `clock`.
 unanswered_at: dict[Hashable, float] = {}
-# By socket address: when a later dial was answered first.
+# By socket address: when a later dial was answered first, or the node there had no cluster.
 overtaken_at: dict[Hashable, float] = {}
 
 
