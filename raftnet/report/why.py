@@ -207,7 +207,7 @@ def _several_clusters(now: ClusterView, before: ClusterView | None) -> Iterator[
     """Report a server list that names more than one cluster."""
     if now.split_text:
         yield Finding("several_clusters", now.split_text, "Give clients the servers of one "
-                      "cluster only, because each client uses whichever cluster responds first. "
+                      "cluster only, because a client may refuse this list or use the wrong one. "
                       "Clusters cannot be merged, so keep the other data directories until you "
                       "have copied their messages and keys")
 
