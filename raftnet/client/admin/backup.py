@@ -44,6 +44,7 @@ _ANEW = frozenset((ErrorCode.NO_SNAPSHOT, ErrorCode.NOT_LEADER, ErrorCode.WRONG_
                    ErrorCode.REMOVED))
 
 Progress = Callable[[str], None]
+Header = Callable[[int], bytes]     # the bytes before a snapshot of that size
 
 
 class ShardedError(Exception):
@@ -232,9 +233,8 @@ class Backups:
             link.close()
 
     def fill(self, file: PartialFile, local: str | None, progress: Progress,
-             may_be_shard: bool = False,
-             header: Callable[[int], bytes] = lambda size: b"") -> HeldSnapshot:
-        """Have one made, and append it to the file, after the `header` for its size. Raises
+             may_be_shard: bool = False, header: Header | None = None) -> HeldSnapshot:
+        """Have one made, and append it to the file, after its `header`. Raises
         ShardedError at a node of a shard, unless `may_be_shard`."""
         link = self._way(local)
         try:
@@ -295,15 +295,16 @@ class Backups:
                             taken.digest)
 
     def _fill(self, file: PartialFile, link: Link, local: bool, watch: _Watch, may_be_shard: bool,
-              header: Callable[[int], bytes]) -> HeldSnapshot:
+              header: Header | None) -> HeldSnapshot:
         """Have one made and read it, as often as it takes."""
         starts, size_before = 0, file.size
         while True:
             held = self._take(link, local, watch)
             reading = link.sibling(held.address)
             file.restart(size_before)
-            file.write(header(held.size))
-            file.restart(file.size)     # the checksum covers only the snapshot
+            if header is not None:
+                file.write(header(held.size))
+                file.restart(file.size)     # the checksum covers only the snapshot
             try:
                 why = self._read(file, held, reading,
                                  link if link.search.redirect and not local else None, watch,
