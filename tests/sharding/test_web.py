@@ -47,6 +47,13 @@ class WebTest(SqsCase):
     async def put_on(self, number, *names):
         await asyncio.to_thread(shards.move, self.operator, list(names), number)
 
+    async def test_a_watch_of_several_shards_is_refused(self):
+        await self.get("/kv/?prefix=flag")
+        for query in ("prefix=flag", "prefix=flag&after=5"):
+            answer = await self.get(f"/watch?{query}")
+            self.assertEqual(answer.status, 409)
+            self.assertIn(b"a watch cannot span shards", answer.body)
+
     async def test_an_idempotency_key_at_another_process_after_a_move(self):
         await self.put_on(1, b"once")
         first = await self.post("/queues/once", "m", idempotency_key="k")

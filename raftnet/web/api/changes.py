@@ -14,6 +14,7 @@ from raftnet.web.api.routes import Answer, Parameter, Route
 from raftnet.web.http.messages import Problem, Response
 from raftnet.web.streams.source import Topic
 from raftnet.web.streams.streams import read_place
+from raftnet.wire.slots import EVERY_SLOT, subject_of_prefix
 
 _EVENT_STREAM = "text/event-stream"
 _LAST_EVENT_ID = "Last-Event-ID"
@@ -36,8 +37,18 @@ async def watch(call: Call) -> Response:
             start = read_place(last_event_id)
         except MalformedError as error:
             raise Problem(400, f"{_LAST_EVENT_ID}: {error}") from error
+    await _refuse_several_shards(call, topic)
     events = await call.service.streams.begin(topic, start)
     return Response(200, events, {"Content-Type": _EVENT_STREAM})
+
+
+async def _refuse_several_shards(call: Call, topic: Topic) -> None:
+    """Raise the nodes' refusal if the topic is a prefix whose keys are on several shards. After the
+    status 200, a browser would reconnect forever, and report neither changes nor an error."""
+    may_span_shards = topic.what == PREFIX and subject_of_prefix(topic.name) == EVERY_SLOT
+    if may_span_shards and call.client.shard_map is not None:
+        async with call.client.watch(prefix=topic.name):
+            pass
 
 
 def _within_prefix(topic: Topic, prefix: bytes) -> Topic:

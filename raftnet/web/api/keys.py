@@ -233,8 +233,12 @@ async def list_keys(call: Call) -> Response:
     """List the keys that the query selects."""
     pages = _pages(call)
     if call.wants_json:
-        return await answers.pieces(answers.json_list(_object_pages(call, pages)), JSON)
-    return await answers.pieces(_text_pieces(pages), TEXT)
+        response = await answers.pieces(answers.json_list(_object_pages(call, pages)), JSON)
+    else:
+        response = await answers.pieces(_text_pieces(pages), TEXT)
+    # The index of the first page. Unlike the field `index`, it exists for an empty listing too.
+    response.headers[nodes.APPLIED_INDEX] = str(call.client.read_index)
+    return response
 
 
 async def _pages(call: Call) -> AsyncIterator[list[tuple[bytes, int, bytes]]]:
@@ -326,7 +330,13 @@ ROUTES = (
         "/kv/",
         list_keys,
         "list keys in byte order",
-        {200: Answer("one key per line; JSON includes the values", LINES | as_json(listed("Key")))},
+        {
+            200: Answer(
+                "one key per line; JSON includes the values",
+                LINES | as_json(listed("Key")),
+                (nodes.APPLIED_INDEX,),
+            )
+        },
         (PREFIX, AFTER, LIMIT),
     ),
 )

@@ -4,6 +4,7 @@ import asyncio
 import json
 import time
 import unittest
+from unittest import mock
 from urllib.parse import urljoin
 
 from tests.support import forks
@@ -241,6 +242,24 @@ class ManyKeysTest(ApiCase):
             [each["key"] for each in answer.json],
             [f"{begin}{number:05}" for begin in "abc" for number in range(1_000)],
         )
+
+    async def test_a_listing_names_the_index_from_which_to_watch(self) -> None:
+        await self.client.kv_put("a", "")
+        await self.client.kv_put("b", "")
+        await self.client.kv_get("a")
+        index = str(self.client.read_index)
+        self.assertEqual((await self.get("/kv/?prefix=none")).headers["Applied-Index"], index)
+        read_page = self.client.kv_page
+
+        async def read_page_and_write(prefix, after, _):
+            page = await read_page(prefix, after, 1)
+            await self.client.kv_put("a", "changed")
+            return page
+
+        with mock.patch.object(self.client, "kv_page", read_page_and_write):
+            answer = await self.get("/kv/", accept=JSON)
+        self.assertEqual(answer.headers["Applied-Index"], index)
+        self.assertEqual([str(each["index"]) for each in answer.json], [index] * 2)
 
     async def test_operations(self) -> None:
         answer = await self.post(
