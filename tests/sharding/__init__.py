@@ -1,7 +1,7 @@
 """A store of several real clusters: routing, moves, commands, outages and upgrades.
 
-The tests also cover restored and lost shards. Long tests: `python3 -m tests.sharding.long_crash`
-and `python3 -m tests.sharding.long_isolation`.
+The tests also cover restored and lost shards. Long tests: `python3 -m tests.sharding.long_crash`,
+`python3 -m tests.sharding.long_copies` and `python3 -m tests.sharding.long_isolation`.
 """
 
 from tests import folder_loader
