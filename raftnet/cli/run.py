@@ -13,6 +13,7 @@ from raftnet.cli.exitstatus import (DONE, INTERRUPTED, NO_ANSWER, NOTHING_THERE,
 from raftnet.cli.lines.following import MOMENT_S, ask_again
 from raftnet.cli.lines.lineplace import LinePlace
 from raftnet.cli.output import Output
+from raftnet.cli.terminal.interrupts import termination_as_ctrl_c
 from raftnet.client.calls.prefixes import OUTSIDE_PREFIX
 from raftnet.client.client import Client
 from raftnet.client.core.authentication import is_unauthenticated
@@ -43,9 +44,11 @@ def run(arguments: argparse.Namespace, options: argparse.Namespace, output: Outp
 
     `client` is the prompt's; without it, or to resume, one is opened for this command.
     """
-    status = _run(arguments, options, output, client)
-    if output.last:
-        output.say_command(output.last)
+    moves_messages = arguments.command.name in ("enqueue", "dequeue")
+    with termination_as_ctrl_c() if moves_messages else contextlib.nullcontext():
+        status = _run(arguments, options, output, client)
+        if output.last:
+            output.say_command(output.last)
     return status
 
 
@@ -139,8 +142,18 @@ def _interrupted(client: Client, arguments: argparse.Namespace, output: Output) 
     output.interrupted()
     if arguments.command.name == "dequeue" and not arguments.follow and not output.resumed_with:
         # a message may have been on its way
-        again = argparse.Namespace(**vars(arguments) | {"wait": MOMENT_S})
-        if ask_again(client, lambda own: arguments.action(own, again, output)) is not None:
+        again = argparse.Namespace(**vars(arguments) | {"wait": MOMENT_S, "is_interrupted": True})
+
+        def print_again(own: Client) -> int | None:
+            try:
+                return arguments.action(own, again, output)
+            except OSError:
+                if output.failed is None:
+                    raise
+                own.keep_replies()      # the reader has gone too, so --resume must find them
+                return None
+
+        if ask_again(client, print_again) is not None:
             return INTERRUPTED
     output.say("interrupted; to get the outcome, repeat the command within 4 minutes with "
                f"{output.resumed_with}--resume {client.resume_token}")

@@ -16,7 +16,7 @@ from zlib import crc32
 
 from raftnet.cli.lines import following, lineactions
 from raftnet.cli.lines.lineplace import LinePlace, parse_line_place
-from raftnet.client import Client, Queue
+from raftnet.client import Client, Queue, pacing
 from raftnet.client.core.session import ClientSession, enqueue_encoder
 from raftnet.errors import ErrorCode
 from raftnet.wire import requests
@@ -253,14 +253,14 @@ class Following(GoingOn):
 
     def ctrl_c_before_request(self, number: int) -> contextlib.AbstractContextManager:
         """Interrupt that dequeue request, counted from 1, before anything of it is sent."""
-        real, calls = Queue.dequeue_many, itertools.count(1)
+        real, calls = pacing.dequeue_part, itertools.count(1)
 
-        def dequeue_many(*arguments):
+        def dequeue_part(*arguments):
             if next(calls) == number:
                 raise KeyboardInterrupt
             return real(*arguments)
 
-        return mock.patch.object(Queue, "dequeue_many", dequeue_many)
+        return mock.patch.object(pacing, "dequeue_part", dequeue_part)
 
     def test_ctrl_c_between_two_requests_repeats_no_message(self):
         with self.ctrl_c_before_request(2):

@@ -8,19 +8,25 @@ So each batch is printed in full before the next request, and Ctrl-C waits for t
 request that Ctrl-C interrupts is resumed at once. If that gets no answer, the last line of the
 output shows a command with --resume, which fetches the request's messages later.
 
+If stdout is a pipe, its reader sets the size of the batches (outputpipe.py). A reader that has gone
+interrupts a request as Ctrl-C does, and so do SIGTERM and SIGHUP.
+
 `_interrupts.count` counts the presses of Ctrl-C. A press raises KeyboardInterrupt only while
 `_interrupts.allowed` is set, or if it is the third.
 """
 
 import argparse
+import contextlib
 from collections.abc import Callable
 
 from raftnet.cli import arguments as kinds
 from raftnet.cli.exitstatus import DONE, INTERRUPTED, NOTHING_THERE
+from raftnet.cli.lines.outputpipe import output_pipe
 from raftnet.cli.nextcommand import command_again
 from raftnet.cli.output import Output
 from raftnet.cli.terminal.interrupts import Interrupts
 from raftnet.cli.terminal.results import body_lines, json_text
+from raftnet.client import pacing
 from raftnet.client.client import Client
 from raftnet.client.core.unreachable import stay_silent
 from raftnet.client.values.messages import Message
@@ -72,6 +78,8 @@ class Following:
         # Until a request has been sent, a token that was passed with --resume is still needed.
         self._has_sent_earlier_request = False
         self._interrupts = Interrupts()
+        self._pipe = output_pipe(client, output)
+        self._is_stopped_by_reader = False
 
     def run(self) -> int:
         """Print messages until Ctrl-C, until -n is reached, or until --wait passes without one.
@@ -80,11 +88,15 @@ class Following:
         """
         # A terminal shows this count on a progress line.
         self._output.count("messages dequeued", lambda: self._dequeued)
-        with self._interrupts:
+        with self._interrupts, contextlib.ExitStack() as stack:
+            if self._pipe is not None:
+                stack.enter_context(self._pipe.watching(self._on_reader_gone))
             while self._remaining != 0 and not self._interrupts.count:
                 count = _PIECE
-                if self._remaining is not None:
-                    count = min(self._remaining, _PIECE)
+                if self._pipe is not None:
+                    count = self._pipe.next_batch_size(lambda: self._interrupts.count)
+                if self._interrupts.count:
+                    break
                 messages = self._dequeue(count)
                 if messages is None:  # Ctrl-C has left the request's outcome unknown
                     self._output.interrupted()
@@ -101,10 +113,18 @@ class Following:
                 self._print(messages)
         if not self._interrupts.count or self._remaining == 0:
             return DONE
+        if self._pipe is not None and self._is_stopped_by_reader:
+            self._pipe.check_reader()  # raises BrokenPipeError
         self._output.interrupted()
         self._advise_how_to_continue(is_outcome_unknown=False)
         self._output.say(f"interrupted: {self._summary}")
         return INTERRUPTED
+
+    def _on_reader_gone(self) -> None:
+        """Stop as after Ctrl-C, unless Ctrl-C has ended the reader too."""
+        if not self._interrupts.count:
+            self._is_stopped_by_reader = True
+            self._interrupts.stop()
 
     @property
     def _summary(self) -> str:
@@ -119,7 +139,19 @@ class Following:
         After Ctrl-C, ask for the outcome of the interrupted request. Return None if it stays
         unknown, for example after a second Ctrl-C.
         """
-        wait_s = self._arguments.wait or _WAIT_S
+        wanted = min(self._remaining or _PIECE, _PIECE)  # the same in a command that resumes
+
+        def dequeue(client: Client, wait_s: float) -> list[Message]:
+            return pacing.dequeue_part(
+                client.queue(self._queue), min(count, wanted), wait_s, wanted
+            )
+
+        def resume(resuming: Client) -> list[Message]:
+            messages = dequeue(resuming, MOMENT_S)  # almost no wait, because the user wants to stop
+            if messages:  # if they cannot be printed, --resume must still find them
+                resuming.keep_replies()
+            return messages
+
         # The previous request's messages are already printed, so Ctrl-C must not resume it. Forget
         # its token, but note for `_advise_how_to_continue` that there was such a request.
         if self._client.resume_token is not None:
@@ -130,17 +162,14 @@ class Following:
                 self._interrupts.allowed = True
                 if self._interrupts.count:
                     return []
-                return self._client.queue(self._queue).dequeue_many(count, wait_s)
+                return dequeue(self._client, self._arguments.wait or _WAIT_S)
             except KeyboardInterrupt:
                 # If the program has a SIGINT handler of its own, nothing has counted this press.
                 # Otherwise the press counts twice.
                 self._interrupts.count += 1
                 if self._client.resume_token is None:
                     return []  # nothing was sent
-                return ask_again(  # with almost no wait, because the user wants to stop
-                    self._client,
-                    lambda resuming: resuming.queue(self._queue).dequeue_many(count, MOMENT_S),
-                )
+                return ask_again(self._client, resume)
             finally:
                 self._interrupts.allowed = False
         except KeyboardInterrupt:  # a second Ctrl-C
@@ -158,6 +187,8 @@ class Following:
 
     def _print(self, messages: list[Message]) -> None:
         """Print the messages, one per line, and count them."""
+        if self._pipe is not None:
+            self._pipe.note_batch(messages)
         if self._output.as_json:
             self._output.lines(
                 [json_text(message_object(message), self._output.stdout) for message in messages]
