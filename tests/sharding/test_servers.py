@@ -141,13 +141,13 @@ class ThreeShardsTest(Case):
         with killed(self.clusters[1]), self.assertRaisesRegex(NoAnswerError, second):
             self.connect([second, first], 0.5).members()
 
-    def test_changes_and_backups_refuse_a_first_address_of_an_unknown_shard(self):
-        unknown, path = f"{HOST}:{free_ports(1)[0]}", f"{self.clusters[0].directory}/backup"
+    def test_changes_and_snapshots_refuse_a_first_address_of_an_unknown_shard(self):
+        unknown = f"{HOST}:{free_ports(1)[0]}"
         client = self.connect([unknown, self.servers[1]])
-        for command in (lambda: client.transfer(self.servers[1]), lambda: client.backup(path)):
+        for command in (lambda: client.transfer(self.servers[1]), client.snapshot):
             with self.assertRaisesRegex(RefusedError, f"{unknown} is not known as a node of shard"):
                 command()
-        self.assertTrue(self.connect([self.servers[1].replace(HOST, "localhost")]).backup(path))
+        self.assertTrue(self.connect([self.servers[1].replace(HOST, "localhost")]).snapshot())
 
     def test_other_clusters_and_stores_are_strangers(self):
         with clusters_of(2) as (other, its_second):
