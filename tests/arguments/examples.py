@@ -112,9 +112,10 @@ _ROWS = {
     "cron": ("0 0 29 2 *", special),
     "zone": ("UTC", special),
     # flags
-    "redirect refusals batch_groups auto_ack running leased burst tracebacks preload learner wait "
+    "redirect refusals batch_groups running leased burst tracebacks preload learner wait "
     "has_ready fold_dead force paused on_commit qualified_names typed skip_missed eager raises "
     "errors": (True, flag),
+    "auto_ack": (True, or_none(flag)),
     # transactions
     "operations_": ([{"put": "colour", "value": "blue"}], special),
     "when": ([{"kv": "colour", "absent": True}], listed),

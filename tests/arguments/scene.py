@@ -254,11 +254,13 @@ async def _finished(result):
 
 async def _first_of(consumer):
     if hasattr(consumer, "__iter__"):
-        for _ in consumer:
-            consumer.stop()
+        for message in consumer:
+            with message:
+                consumer.stop()
     else:
-        async for _ in consumer:
-            consumer.stop()
+        async for message in consumer:
+            async with message:
+                consumer.stop()
 
 
 async def _with_watch(watch, use):

@@ -95,7 +95,7 @@ class Descriptions(JobsCase):
     def test_scripts_get_new_rows_only_at_the_end_and_only_if_the_queue_uses_them(self):
         before = [line.split("\t")[0] for line in self.out("describe").splitlines()]
         self.assertEqual((len(before), before[-1]), (18, "expired"))
-        self.assertTrue(self.out("configure", "-q", "default").endswith("expired\tdead-letter\n"))
+        self.assertTrue(self.out("configure", "-q", "default").endswith("expired\tauto\n"))
         self.assertEqual(self.out("configure", "-q", "default", "--rate", "0"), "rate\t0\n")
         self.assertRegex(
             self.run_on_terminal("describe")[1],

@@ -28,7 +28,7 @@ from raftnet.web.api.call import Call
 from raftnet.web.api.delivery import LEASE_S, Delivery
 from raftnet.web.api.envelopes import strip_envelopes
 from raftnet.web.api.parameters import COUNT, SECONDS, SHORT, WAIT, seconds, short, time
-from raftnet.web.api.routes import IDEMPOTENCY_KEY, KEY_REUSED, Answer, Parameter, Route
+from raftnet.web.api.routes import IDEMPOTENCY_KEY, Answer, Parameter, Route
 from raftnet.web.api.schemas import ANY_BYTES, as_json, listed
 from raftnet.web.http.messages import Problem, Response
 from raftnet.web.http.room import RETRY
@@ -250,7 +250,6 @@ ROUTES = (
                 ("Message-Id", "Group"),
             ),
             204: "no message is ready",
-            422: KEY_REUSED,
         },
         (WAIT, COUNT),
         _KEY_HEADER,
@@ -268,7 +267,6 @@ ROUTES = (
                 ("Receipt", "Message-Id", "Group"),
             ),
             204: "no message is ready",
-            422: KEY_REUSED,
         },
         (
             SECONDS,

@@ -183,7 +183,7 @@ class QuestionsTest(unittest.TestCase):
                 "dedup-window": "5m",
                 "backoff": "250ms",
                 "backoff-max": "10m",
-                "expired": "dead-letter",
+                "expired": "auto",
                 "group-limit": "1",
                 "max-leased": "0",
                 "rate": "0",
