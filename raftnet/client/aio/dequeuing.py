@@ -36,9 +36,6 @@ class Runner(Protocol):
     _links: Links | None  # None once the client is closed
 
     @property
-    def _for_this_loop(self) -> Links: ...
-
-    @property
     def _caller(self) -> CallerState: ...
 
     async def _send(self, request: Command) -> Any: ...
@@ -46,20 +43,21 @@ class Runner(Protocol):
 
 async def dequeue(client: Runner, request: Command) -> list[Message] | None:
     """Return the result of `request`, a DEQUEUE. None means that it must be sent again."""
-    links = client._for_this_loop
-    if request.wait_s <= 0:
+    command, read, wait_s, marked, _, _ = request
+    links = client._links
+    if wait_s <= 0:
         messages = await client._send(request)
     else:
         began = clock()
         messages = None
-        if not links.has_parked(request):  # or else step 2 continues a cancelled call's wait
+        if links is None or not links.has_parked(request):  # or else step 2 adopts that call
             # The step keeps its `wait_s`, which is part of the call's time limit.
-            messages = await client._send(request._replace(command=_without_wait(request.command)))
+            messages = await client._send(Command(_without_wait(command), read, wait_s, marked))
         if not messages:
-            left_s = max(request.wait_s - (clock() - began), 0.0)
-            messages = await _lease(client, links, request, left_s)
+            links = client._links  # for a release, even if the client is closed meanwhile
+            messages = await _lease(client, request, max(wait_s - (clock() - began), 0.0))
     if messages and type(messages[0]) is AsyncLeasedMessage:
-        return await _acknowledge(client, links, request, messages)
+        return await _acknowledge(client, client._links or links, request, messages)
     return messages
 
 
@@ -69,13 +67,13 @@ def _without_wait(command: bytes) -> bytes:
     return commands.encode_dequeue(queue, count)
 
 
-async def _lease(client: Runner, links: Links, request: Command, wait_s: float) -> list | None:
+async def _lease(client: Runner, request: Command, wait_s: float) -> list | None:
     """Wait for the messages that `request` asks for, and lease them."""
     queue, count, _ = commands.decode_dequeue(request.command[OPERATION_AT:])
     lease = leases.lease_once(client._caller, queue, LEASE_S, count, wait_s, consumer=None)
 
     def send(step: Command) -> Awaitable[list | None]:
-        return _send_step(client, links, step._replace(marked=request.marked))
+        return _send_step(client, step._replace(marked=request.marked))
 
     try:
         return await follow(lease, send)
@@ -88,7 +86,7 @@ async def _lease(client: Runner, links: Links, request: Command, wait_s: float) 
 
 
 async def _acknowledge(
-    client: Runner, links: Links, request: Command, leased: list[AsyncLeasedMessage]
+    client: Runner, links: Links | None, request: Command, leased: list[AsyncLeasedMessage]
 ) -> list[Message] | None:
     """Remove the leased messages from their queue, and return them. Return None if their leases
     have ended, because they then belong to another consumer."""
@@ -103,23 +101,23 @@ async def _acknowledge(
 
     step = Command(ack.command, read_removed, marked=commands.encode_dequeue(queue, len(messages)))
     try:
-        return await _send_step(client, links, step)
+        return await _send_step(client, step)
     except BaseException as error:
         if isinstance(error, NoAnswerError) and not error.known:
             # The messages may have left the queue, so raising the error could lose them.
             logs.warn(f"dequeued messages may be delivered again: {error}")
             return messages
-        if not links.home.loop.is_closed():
+        if links is not None and not links.home.loop.is_closed():
             # If the ACK was sent, it is executed first, and this changes nothing.
             links.run_in_background(leases.release(receipts))
         raise
 
 
-async def _send_step(client: Runner, links: Links, step: Command) -> list | None:
+async def _send_step(client: Runner, step: Command) -> list | None:
     """Send step 2 or 3. It leaves no resume token, because a resumed call begins with step 1."""
     caller = client._caller
     try:
-        if client._links is not links:  # closing the client drops its links
+        if client._links is None:
             raise NoAnswerError("the client was closed during the call", known=True)
         return await client._send(step)
     finally:
