@@ -9,7 +9,7 @@ from raftnet.cli.commands import (QUEUE, Commands, Section, argument, local_opti
                                   resume_option)
 from raftnet.cli.display.emptyhint import say_why_empty
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
-from raftnet.cli.lines import lineplace
+from raftnet.cli.lines import lineplace, outputpipe
 from raftnet.cli.lines.following import Following, Unsaid
 from raftnet.cli.output import Output
 from raftnet.cli.terminal.results import body_lines
@@ -43,7 +43,8 @@ _REASON = argument("--reason", metavar="TEXT", type=kinds.reason, default="",
              help="encoding of stdin, such as utf-16, latin-1 or cp1252; the messages are stored "
              "as UTF-8 (default: UTF-8)"),
     argument("--raw", action="store_true", help="when reading stdin, keep each line byte for byte "
-             "(default: decode the text, and remove Windows line endings and a byte-order mark)"),
+             "(default: decode the text, remove Windows line endings and a byte-order mark, and "
+             "skip blank lines)"),
     argument("--priority", metavar="0..7", type=kinds.priority, default=0,
              help="messages with a higher priority are delivered first (default: 0)"),
     argument("--delay", metavar="TIME", type=kinds.delay, default=0.0,
@@ -158,7 +159,8 @@ def _resumed_place(resume: tuple[bytes, int, int | None], commands: list[bytes])
     argument("-n", dest="count", metavar="COUNT", type=kinds.taken_count, default=Unsaid(1),
              help='maximum number of messages, or "all" (default: 1; unlimited with --follow)'),
     argument("--follow", action="store_true", help="keep printing messages as they arrive, until "
-             "Ctrl-C; with --wait, stop when no message has arrived for that long"),
+             "Ctrl-C; with --wait, stop when no message has arrived for that long; into a pipe, "
+             "take messages only as fast as they are read, and stop when the reader exits"),
     resume_option(), stray_word="count", dead_letter_hint=(NOTHING_THERE,), is_polled=True,
     examples=("dequeue -q jobs",
               "dequeue -q jobs --lease 30s --wait 10s",
@@ -178,7 +180,7 @@ def dequeue(client: Client, arguments: argparse.Namespace, output: Output) -> in
                           leased_object)
     if arguments.consumer is not None:
         raise MalformedError("--consumer needs --lease")
-    pieces = client.queue(arguments.queue).dequeue_pieces(arguments.count, arguments.wait)
+    pieces = outputpipe.dequeue_pieces(client, arguments, output)
     return tell_taken(client, pieces, arguments, output,
                       lambda message: message.data, message_object)
 
