@@ -46,7 +46,8 @@ class LinesTest(CommandLineCase):
     def test_blank_lines_are_skipped(self):
         for blank in (b"", b" \t", b"\r"):
             with self.subTest(blank):
-                status, out, err = self.enqueue(b"a ", blank, b" b", blank, blank, queue=repr(blank))
+                status, out, err = self.enqueue(b"a ", blank, b" b", blank, blank,
+                                                queue=repr(blank))
                 self.assertEqual((status, len(out), err), (0, 2, []))
                 self.assertEqual(self.cluster.messages(repr(blank).encode()), [b"a ", b" b"])
         self.assertEqual(self.enqueue(b"", b" ", b""), (0, [], []))

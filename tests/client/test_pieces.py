@@ -57,9 +57,9 @@ class TakingTest(PiecesCase):
         self.assertEqual(len({body for body in self.cluster.bodies[before:]}), 2)  # and a CLOSE
 
     def test_all_come_also_in_the_small_replies_of_a_node_with_full_memory(self):
-        texts, real = self.fill(50), dequeues._dequeue
+        texts, real = self.fill(50), dequeues.dequeue_part
         with mock.patch.object(
-            dequeues, "_dequeue", lambda queue, count, *rest: real(queue, min(count, 7), *rest)
+            dequeues, "dequeue_part", lambda queue, count, *rest: real(queue, min(count, 7), *rest)
         ):
             self.assertEqual(self.run_words("dequeue", "-q", "Y", "-n", "all")[1].split(), texts)
 
