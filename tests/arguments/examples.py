@@ -87,6 +87,7 @@ _ROWS = {
     "unwrap_sqs.message": (Live("message"), special),
     "receipts_ ack nack release reject extend": (Live("receipts"), special),
     "ids": ([999_999], ids),
+    "backup.shard": (1, count),
     "id": (Live("message_id"), count),
     "inspect.after": (Live("message_id"), or_none(count)),
     "state": ("delayed", special),
