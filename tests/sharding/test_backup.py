@@ -1,5 +1,6 @@
 """A backup saves every shard of a store, or fails, and the manual's restore brings all back."""
 
+import asyncio
 import json
 import os
 import shlex
@@ -8,6 +9,7 @@ import tarfile
 import tempfile
 from unittest import mock
 
+from raftnet import AsyncClient
 from raftnet.client.admin import backup, shards, storebackup
 from raftnet.client.admin.backup import Backups
 from raftnet.errors import NoAnswerError, RefusedError
@@ -121,6 +123,18 @@ class RunningStoreTest(BackupCase):
             {f"shard-{row['number']}.backup": row["bytes"] for row in rows},
         )
         self.assertEqual(list(self.members()), MEMBERS)
+
+    def test_both_clients_save_every_shard(self):
+        async def back_up():
+            async with AsyncClient(self.clusters[1].endpoint, WAIT_S) as client:
+                return await client.backup(self.path, force=True)
+
+        for save in (lambda: self.client.backup(self.path), lambda: asyncio.run(back_up())):
+            self.assertEqual([save().address], self.clusters[0].addresses)
+            self.assertEqual(list(self.members()), MEMBERS)
+        held = self.client.backup(self.path, force=True, shard=2)
+        self.assertEqual([held.address], self.clusters[1].addresses)
+        self.assertEqual(os.path.getsize(self.path), held.size)
 
     def test_a_shard_that_must_be_read_again_keeps_the_earlier_shards(self):
         read, results = Backups._read, iter(["", "it was interrupted", ""])

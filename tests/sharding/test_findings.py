@@ -90,7 +90,7 @@ class FindingsTest(unittest.TestCase):
         earlier = self.start_web(address)
         self.assertEqual(earlier("/status").json["findings"][0]["kind"], "all_well")
         with Client(self.second.endpoint, WAIT_S) as client:
-            client.backup(path)
+            client.backup(path, shard=2)
         self.second.kill()
         shutil.rmtree(self.second.data_of(address))
         self.second.nodes[0].arguments += ["--restore", path]

@@ -249,14 +249,6 @@ class Backups:
                 f"{held.checksum:08x}): retry, or back up from another node with --local")
         return held
 
-    def backup(self, path: str, local: str | None, force: bool,
-               progress: Progress) -> HeldSnapshot:
-        """Read one into a file; see Client.backup."""
-        with PartialFile(path, force) as file:
-            held = self.fill(file, local, progress, may_be_shard=True)
-            file.finish()
-            return held
-
     def _watch(self, progress: Progress) -> _Watch:
         return _Watch(self._timeout_s, self._link.timeouts, progress)
 
