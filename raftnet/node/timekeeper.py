@@ -6,15 +6,39 @@ timer and clients write nothing, the leader writes a TIME command:
 - regularly, which limits the time that a crash loses;
 - before it stops;
 - when a member connects, because that member may have restarted, and may become the leader.
+
+A *timer* is a deadline that a user can observe: a delay, a lease, the time to live of a message or
+key, a deduplication window, the timeout of a waiting consumer, or the pause of a delivery rate. The
+expiry of a session is not a timer: every client leaves a session behind, and a late expiry only
+keeps its replies for longer. Schedules and tokens follow the wall clock.
 """
 
-from raftnet.machine.timers import has_timer
+from raftnet.machine.machinestate import MachineState
+from raftnet.machine.operations.deliverylimits import is_rate_used_up
 from raftnet.node.serving.gateway import Gateway
 from raftnet.node.state import NodeState
 
 SAVE_EVERY_MS = 50_000  # leaves 10 s for the commit, so that a crash loses less than a minute
 FRESH_MS = 200  # a stamp of at most this age need not be renewed
 STOP_WAIT_MS = 250  # how long a node that stops waits for a fresh stamp
+
+
+def has_timer(machine: MachineState) -> bool:
+    """Return whether a timer was running at the last applied entry. This may look at every
+    queue."""
+    executor = machine.executor
+    if executor.waits.pending:
+        return True
+    if executor.kv.earliest_ms() is not None or executor.deliveries.earliest_ms() is not None:
+        return True
+    # Two timers are in no index of deadlines: the rate of a queue without a waiting consumer, and
+    # the times to live in a queue whose expiry the throttle holds back.
+    if not executor.configured and not executor.throttle.is_on:
+        return False
+    return any(
+        queue.expiries or is_rate_used_up(queue, machine.time_ms)
+        for queue in executor.queues.by_name.values()
+    )
 
 
 class Timekeeper:
