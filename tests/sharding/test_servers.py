@@ -382,8 +382,10 @@ class LostShardTest(Case):
             enqueue = threads.submit(client.queue("q/jobs").enqueue, "m")
             shards.give_up(self.operator, [2], [])
             enqueue.result()
-            for each in waiting:
-                self.assertRegex(str(each.exception()), "outcome unknown.*shard 2 was given up")
+            # The async client waits with a lease, so it knows that it has taken no message.
+            outcomes = ("outcome unknown", "no message was dequeued")
+            for each, outcome in zip(waiting, outcomes, strict=True):
+                self.assertRegex(str(each.exception()), f"{outcome}.*shard 2 was given up")
         self.assertEqual(client.queue("q/jobs").size().messages, 1)
 
 
