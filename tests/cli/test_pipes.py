@@ -30,6 +30,7 @@ JOBS = [str(number) for number in range(300)]
 FOLLOW = ("dequeue", "--follow")
 ALL = ("dequeue", "-n", "all")
 SIGNALS = ("SIGINT", "SIGTERM", "SIGHUP")
+ENDINGS = ("head", "break", *SIGNALS)
 
 
 def with_default_signals():
@@ -202,12 +203,11 @@ class SeededTest(PipeCase):
     """Shell pipelines are ended at random points. Every message is processed or queued, except the
     last batch and the job that the reader was working on."""
 
-    def run_pipeline(self, chance, done):
+    def run_pipeline(self, chance, ending, done):
         """Run a pipeline that appends the jobs to `done`, and end it. Return whether its reader is
         slow."""
         dequeue = shlex.join(launch.command([self.leader.address], *chance.choice((FOLLOW, ALL))))
         jobs = chance.randint(1, 4)
-        ending = chance.choice(("head", "break", *SIGNALS))
         pause_s = chance.choice((0.001, 0.1))
         loop = f'while read -r job; do sleep {pause_s}; echo "$job" >> "$0"'
         if ending == "head":
@@ -235,11 +235,12 @@ class SeededTest(PipeCase):
 
     def test_only_the_last_batch_is_lost(self):
         done = Path(self.enterContext(tempfile.TemporaryDirectory()), "done")
-        for seed in range(runs(4, 12, longest=300)):
+        for seed in range(runs(5, 10, longest=300)):
             with self.subTest(seed=seed):
                 self.fill()
                 done.write_text("")
-                is_slow = self.run_pipeline(random.Random(seed), done)
+                ending = ENDINGS[seed % len(ENDINGS)]
+                is_slow = self.run_pipeline(random.Random(seed), ending, done)
                 processed, queued = done.read_text().split(), self.left()
                 self.assertEqual(processed, JOBS[: len(processed)])
                 self.assertEqual(queued, JOBS[len(JOBS) - len(queued) :])
