@@ -55,7 +55,7 @@ def _usual_result(piece: bytes, payload: bytes) -> bytes:
     if piece[0] == Operation.ENQUEUE and len(payload) != _ID_BYTES:
         enqueued = queueresults.decode_enqueue_with_result(payload)
         _, messages = commands.decode_enqueue(piece)
-        if len(enqueued) != len(messages):
+        if len(enqueued) < len(messages):  # there are more if the request has blank lines
             raise MalformedError(f"the reply has {len(enqueued)} ids for {len(messages)} messages")
         first_id, _ = enqueued[0]
         return commands.encode_enqueue_result(first_id)

@@ -172,6 +172,8 @@ class ReusedKeysTest(ApiCase):
             )
             self.assertEqual(found.json, expected)
         self.assertEqual(len(self.cluster.messages(b"q")), 4)
+        blank = await self.post("/queues/q?lines", "m\n\n", idempotency_key="k")
+        self.assertEqual((blank.status, blank.body), (201, b"1\n"))
         longer = await self.post("/queues/q?lines", "m\nm\nm", idempotency_key="k")
         self.assertEqual(longer.status, 422)
 
