@@ -7,6 +7,7 @@ from raftnet.wire.queuecommands import Expired, Setting
 from raftnet.wire.queueresults import Reason
 from tests.machine.driver import A
 from tests.machine.operations.test_leases import QueueCase
+from tests.machine.sharding.shardcase import move, new_shard
 from tests.machine.snapshot.test_state import copy_of
 from tests.machine.test_version_3 import begin_version
 
@@ -68,6 +69,13 @@ class ExpiryTest(QueueCase):
 
     def test_a_snapshot_knows_that_work_has_begun(self):
         self.assertEqual(self.kept_lives(restarts=True), BEGUN)
+
+    def test_another_shard_knows_that_work_has_begun(self):
+        self.machine, target = new_shard(1), new_shard(2)
+        self.live("woken")
+        move(self.machine, target, b"q")
+        self.machine = target
+        self.assertTrue(self.is_kept())
 
     def test_explicit_settings_are_obeyed(self):
         everything = BEGUN + NOT_BEGUN

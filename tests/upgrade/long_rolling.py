@@ -165,7 +165,10 @@ class RollingUpgradeTest(unittest.TestCase):
             lambda: self.client.leader_status().state_version == STATE_VERSION, "the state is new"
         )
         self.client.queue("kept").configure(expired="dead-letter")
-        with urllib.request.urlopen(f"http://{old_web.address}/queues/kept") as response:
+        describe = urllib.request.Request(
+            f"http://{old_web.address}/queues/kept", headers={"Accept": "application/json"}
+        )
+        with urllib.request.urlopen(describe, timeout=WAIT_S) as response:
             self.assertEqual(json.load(response)["settings"]["expired"], "dead_letter")
 
         (old_version,) = set(itertools.chain(*self.versions.values()))

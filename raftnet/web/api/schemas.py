@@ -313,7 +313,7 @@ COMPONENTS: dict[str, Schema] = {
         "reason": _TEXT | {"description": "the reason why the job failed"},
         "outcome": {"const": "unknown", "description": "the request may have been executed"},
         "ids": {"type": "array", "items": {"type": ["integer", "null"]}, "description":
-                "with ?lines, the id of each enqueued line, or null if the line was refused"},
+                "with ?lines, the id of each non-blank line's message, or null if it was refused"},
         "outcomes": {"type": "array", "items": {"anyOf": [
             record({"receipt": _TEXT, "outcome": {"enum": _OUTCOMES}}), ref("IdOutcome")]}}},
         ("type", "title", "status", "detail")),

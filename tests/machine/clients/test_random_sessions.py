@@ -6,10 +6,11 @@ import random
 import unittest
 
 from raftnet.config import MachineConfig, WireConfig
+from raftnet.errors import ErrorCode
 from raftnet.machine.machine import Machine
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import Member, Membership, encode_membership
-from raftnet.wire import commands, queuecommands, requests
+from raftnet.wire import commands, digests, queuecommands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import STATE_VERSION
 from tests.machine.driver import MachineCase
@@ -19,6 +20,7 @@ from tools.simulation.reference import Reference
 from tools.simulation.workhistory import _results
 
 SESSIONS = [bytes((65 + number,)) * 16 for number in range(9)]
+DIGESTS = (0, digests.digest_from(b"one kind"), digests.digest_from(b"another kind"))
 QUEUES = (b"a", b"b", b"w")
 LIMITS = {
     "session_expiry_ms": 150,
@@ -59,7 +61,12 @@ class RandomSessionsTest(MachineCase):
         choose, chance = self.random.choice, self.random.random
         if self.sent and chance() < 0.35:
             # A retry, or a late copy. No client uses a sequence twice.
-            return new.setdefault(*choose(list(self.sent.items())[-12:]))
+            (session, first), body = choose(list(self.sent.items())[-12:])
+            if first == 1:  # another process may send it with another digest
+                count = requests.decode_request_head(body)[-1]
+                head = requests.REQUEST.pack(session, first, choose(DIGESTS), count)
+                body = head + body[len(head) :]
+            return new.setdefault((session, first), body)
         session = choose(SESSIONS)
         last = self.machine.last_sequence(session) or 0
         first = last + choose((1,) * 9 + (2,))
@@ -78,7 +85,10 @@ class RandomSessionsTest(MachineCase):
             ]
         else:
             pieces = [self.command() for _ in range(choose((1, 1, 1, 2)))]
-        body = requests.encode_request(session, first, max(0, first - choose((1, 1, 2, 9))), pieces)
+        acknowledged = max(0, first - choose((1, 1, 2, 9)))
+        if first == 1:
+            acknowledged = choose(DIGESTS)
+        body = requests.encode_request(session, first, acknowledged, pieces)
         new[session, first] = body
         return body
 
@@ -158,6 +168,7 @@ class RandomSessionsTest(MachineCase):
                 seen[status] = seen.get(status, 0) + count
         for status in (Status.OK, Status.EMPTY, Status.LIMIT, Status.CANCELLED, -4, -5, -6, -16):
             self.assertGreater(seen.get(status, 0), 2 * seeds, (status, seen))
+        self.assertGreater(seen.get(-ErrorCode.DIFFERENT_REQUEST, 0), seeds, seen)
 
     def copy(self) -> Machine:
         copy = copy_of(self.machine)
