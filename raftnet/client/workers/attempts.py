@@ -89,9 +89,6 @@ class Policy(NamedTuple):
 DEFAULT_POLICY = Policy()
 FOR_POOL = 6  # the number of Policy fields that a worker sends to its pool
 
-# A release with a delay tells the nodes that work has begun, so they keep the job if it expires.
-_BEGUN_DELAY_S = 0.001
-
 # These causes are no failures, so no policy changes their endings.
 _FINAL_ENDINGS = {
     Cause.RETURNED: ACK,
@@ -141,7 +138,7 @@ def ending_of(
     # A release uses no attempt. But `policy.attempts` limits every start of a job, so with that
     # option a release continues below and becomes a nack.
     if ending.verb == "release" and policy.attempts is None:
-        return ending._replace(delay_s=ending.delay_s or _BEGUN_DELAY_S)
+        return ending
     if policy.attempts is not None and attempt >= policy.attempts:
         return Ending("reject", 0.0, ending.reason)
 
