@@ -234,6 +234,7 @@ class AsyncWatching(Outages):
         if task is None:
             return
         if not task.done():
+            self._link.check_owner()  # in another event loop or process, the task would never end
             await asyncio.wait([task])  # cancelling this wait does not cancel the task
         self._task = None
         if not task.cancelled():
