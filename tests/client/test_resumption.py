@@ -50,7 +50,7 @@ class ResumptionTest(unittest.TestCase):
         operations = json.dumps([{"enqueue": "other", "messages": ["x"]}]).encode()
         for words, result, given in (
                 (["ack", "1:1"], "1:1 acknowledged\n", b""),
-                (["nack", "2:2"], "2:2 returned\n", b""),
+                (["nack", "--delay", "0", "2:2"], "2:2 returned\n", b""),
                 (["extend", "--lease", "9", "3:3"], "3:3 extended\n", b""),
                 (["dequeue", "-q", "Y", "--lease", "60"], "2:4\tb\n", b""),
                 (["dequeue", "-q", "Y", "--wait", "1"], "d\n", b""),

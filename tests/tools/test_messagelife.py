@@ -201,7 +201,8 @@ class ChosenTest(LifeCase):
         self.told(1, "came entry 1.1 time 0 ms ttl 50 ms",
                   "leased entry 2.0 time 0 ms delivery 1 until 100 ms",
                   "expired entry 4 time 150 ms delivery 1: its lease ended at 100 ms",
-                  "gone entry 4 time 150 ms its time to live ended")
+                  "dead entry 4 time 150 ms queue q.dead from q, its time to live ended",
+                  "waits after entry 4 time 150 ms queue q.dead place 1 of 1")
         self.told(2, "came entry 1.2 time 0 ms queue d priority 3 ttl 50 ms delayed until 20 ms",
                   "ready entry 3 time 60 ms queue d its delay is over",
                   "dead entry 4 time 150 ms queue dd from d, its time to live ended",

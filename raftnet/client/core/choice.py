@@ -13,7 +13,6 @@ two clusters. Any other cluster is used at once, so the usual client greets only
 import math
 from collections.abc import Sequence
 
-from raftnet import CLIENT_COMMAND
 from raftnet.client.core.race import AddressInfo, Attempt, LeaderRace, Race
 from raftnet.client.core.shardsearch import Greeted
 from raftnet.errors import ErrorCode, FrameError, RefusedError
@@ -162,8 +161,7 @@ class ClusterChoice(Race):
         raise RefusedError(
             ErrorCode.WRONG_CLUSTER,
             f"the servers belong to different clusters: {', '.join(map(_describe, candidates))}; "
-            f"list only the nodes of one cluster, or run `{CLIENT_COMMAND} why` to see how to join "
-            "them",
+            "list only the nodes of one cluster, or run `raftnet why` to see how to join them",
         )
 
 

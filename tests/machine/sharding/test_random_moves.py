@@ -353,9 +353,12 @@ class RandomMovesTest(JobHistoryCase):
                 self.assertTrue(shard.shards.owns(name), name)
 
     def needs_a_lost_time(self, command):
-        """Return whether a delay counts from an enqueue before the start of the target's clock."""
+        """Return whether a delay counts from an enqueue, or a new rate from a delivery, before the
+        start of the target's clock."""
         ids = set()
         for piece in pieces_of(command):
+            if piece[0] == Operation.CONFIGURE and self.has_lost_its_last_delivery(piece):
+                return True
             if piece[0] == Operation.PROMOTE_WITH:
                 _, promoted, delay = messagecommands.decode_promote_with(piece)
                 ids.update(promoted if delay.since_enqueue else ())
@@ -364,6 +367,14 @@ class RandomMovesTest(JobHistoryCase):
             for queue in self.shards[1].executor.queues.by_name.values()
             for _, _, message in queue.delayed or ()
         )
+
+    def has_lost_its_last_delivery(self, configure):
+        name, settings = queuecommands.decode_configure(configure)
+        moved, whole = (
+            each.executor.queues.by_name.get(name) for each in (self.shards[1], self.machine)
+        )
+        changes_rate = queuecommands.Setting.RATE_PER_DAY in settings
+        return changes_rate and moved is not None and whole.free_ns and not moved.free_ns
 
     def tick(self, key):
         for machine in (self.machine, *self.shards):
