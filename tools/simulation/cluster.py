@@ -270,6 +270,9 @@ class SimulatedCluster:
                 if store.node_id == node.node_id:
                     raise InvariantError(f"{_SET_ASIDE}: {node.address} kept its node id")
             self.invariants.reopened(node, store)
+        elif store.healing is not None and store.node_id != node.node_id:
+            # The copy was damaged too. Its files were set aside, so this is a new node.
+            node.old_copy, node.times_healed = False, store.healing.number
         self.page_rules.opened(node, store)
         node.damaged = False
         for other in list(self.nodes.values()):
