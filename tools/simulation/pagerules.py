@@ -109,8 +109,9 @@ def what_is_lost(members: list[SimulatedNode]) -> str:
     its queues or its log. Returns "" if there is none."""
     if len(members) == 1 and members[0].damaged_pages:
         return f"the pages of the only member, {members[0].address}"
+    # A member that still waits to join has no data, and so no copy.
     running = [node for node in members if node.running and node.state.raft is not None]
-    if not running or len(running) < len(members):
+    if not running or not all(node.running for node in members):
         return ""
     first = max(running, key=lambda node: node.state.machine.applied_index)
     needed = {key for key, is_intact in _copies(first).items() if not is_intact}
