@@ -1,4 +1,4 @@
-"""What a backup saves: an unsharded cluster, every shard of a store, or one shard on request.
+"""Backs up an unsharded cluster, every shard of a store, or one shard on request.
 
 A backup never leaves out a shard unless the caller names the one to save. The shards of a store are
 saved one after the other, so a slot that moves meanwhile could be in none of their snapshots. The

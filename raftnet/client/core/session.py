@@ -108,7 +108,11 @@ class ClientSession:
         self._resumed = resumed                 # the next frame is what may have been sent before
         # What the next frame has in place of `acknowledged`; 0: nothing. A session that has ended
         # answers SESSION_EXPIRED to what acknowledges anything.
-        self._opening = digest | digests.LATE * late if digest else next_sequence * late
+        self._opening = digest
+        if late and digest:
+            self._opening |= digests.LATE
+        elif late:
+            self._opening = next_sequence
         self._answers: list[Reply] = []
 
     # --- commands in

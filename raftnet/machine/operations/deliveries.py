@@ -515,8 +515,8 @@ class Deliveries:
     def _time_out(self, name: bytes, queue: Queue, message: Message,
                   is_inside: bool = True) -> None:
         """A message that is nowhere any more has come to the end of its time: it is gone, or a dead
-        letter. Where that was the last that happened to it too, it is gone: queues could send it
-        round in a circle for ever.
+        letter. It is dropped if its last event was an expiry too, or a cycle of dead-letter queues
+        could keep it for ever.
         """
         dead = self.dead_letters_of(name, queue) if self._buries(name, queue, message) else b""
         executor = self._executor
