@@ -44,7 +44,7 @@ def large(number):
 
 class TestDamagedPages(PagedCase):
     def test_every_kind_of_read_on_a_leader_and_on_a_follower(self):
-        self.start(self.new_cluster(3))
+        self.start_for_many_backlogs(3)
         damages = itertools.cycle((flip, truncate, truncate, flip))
         for read in (self.dequeue, self.lease, self.lease_in_background, self.peek_locally):
             for role in ("leader", "follower"):
@@ -128,7 +128,7 @@ class TestFullDisk(PagedCase):
 
 class TestSignals(PagedCase):
     def test_a_paging_node_stops_at_once_and_leaves_only_page_files(self):
-        node = self.start(self.new_cluster(1))
+        node = self.start_for_many_backlogs(1)
         data = self.cluster.data_of(node.address)
         names = sorted(os.listdir(data))
         statuses = {signal.SIGTERM: 0, signal.SIGINT: 0, signal.SIGKILL: -signal.SIGKILL}

@@ -90,8 +90,12 @@ def truncate(path, offset):
 class PagedCase(unittest.TestCase):
     """After `start`, the queue "ballast" has used up the memory budget, so new bodies are paged."""
 
-    def new_cluster(self, count, *arguments, memory="80M", **options):
-        """Return a cluster that pages above 1/32 of `memory`."""
+    def new_cluster(self, count, *arguments, memory="92M", **options):
+        """Return a cluster that pages above 1/32 of `memory`.
+
+        The default is about the highest limit at which two batches of ballast start the paging. A
+        test must stay well below it: from 90 % on, nodes refuse batches and shorten leases.
+        """
         return self.enterContext(
             LocalCluster(count, arguments=["--memory", memory, *arguments], **options)
         )
@@ -101,6 +105,10 @@ class PagedCase(unittest.TestCase):
         self.client = self.enterContext(Client(cluster.endpoint, LIMIT_S))
         self.enqueue("ballast", 0, ballast)
         return cluster.nodes[0]
+
+    def start_for_many_backlogs(self, count):
+        """Start nodes with more memory, because a restart replays all backlogs that have passed."""
+        return self.start(self.new_cluster(count, memory="128M"), ballast=3 * BATCH)
 
     def enqueue(self, name, start, stop):
         for first in range(start, stop, BATCH):
