@@ -140,17 +140,21 @@ class CancelledTest(AsyncCase):
 
     async def test_a_loop_with_a_time_limit_asks_once(self) -> None:
         self.enterContext(mock.patch.object(cancelled, "PARK_S", LIMIT_S))
+        timeouts = 0
 
         async def take() -> str:
+            nonlocal timeouts
             while True:
                 try:
                     async with asyncio.timeout(0.01):
                         return (await self.queue.dequeue(wait_s=20)).text
                 except TimeoutError:
-                    continue
+                    timeouts += 1
 
-        task = await self.waiting(take())
-        await asyncio.sleep(0.05)
+        # The first call lasts until it waits. If it ended earlier, the next one would ask again.
+        await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)))
+        task = asyncio.create_task(take())
+        await self.until(lambda: timeouts >= 5)
         self.assertEqual(len(self.cluster.bodies), 2, "one finds no message, and one waits")
         await self.put("a")
         self.assertEqual(await task, "a")
