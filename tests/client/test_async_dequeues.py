@@ -144,17 +144,18 @@ class CancelledTest(DequeueCase):
 
     async def test_a_message_stays_as_it_was_until_its_ack_is_executed(self):
         task = await self.waiting(self.queue.dequeue(20))
-        self.leader.script += [Refuse(ErrorCode.BUSY)] * 1_000
-        served = self.leader.served
-        self.arrive("a", group="ada", keep_s=60)
-        await self.until(lambda: self.leader.served > served)
-        await self.until(lambda: all(s.session.known for s in self.in_flight()))
-        await self.cancel(task)
-        self.leader.script.clear()
-        await self.assert_untouched(1)
+        self.leader.script.append(Refuse(ErrorCode.BUSY))  # the ACK
+        retry_later = cancelled.AsyncLink._retry_later
 
-    def in_flight(self):
-        return self.client._links.home.in_flight.values()
+        def and_cancel(link, *arguments):  # before the retry, which would be executed
+            retry_later(link, *arguments)
+            task.cancel()
+
+        with mock.patch.object(cancelled.AsyncLink, "_retry_later", and_cancel):
+            self.arrive("a", group="ada", keep_s=60)
+            with self.assertRaises(asyncio.CancelledError):
+                await task
+        await self.assert_untouched(1)
 
     async def cancel_during_the_ack(self):
         task = await self.waiting(self.queue.dequeue(20))
