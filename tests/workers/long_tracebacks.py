@@ -46,7 +46,7 @@ class OnePlaceTest(unittest.TestCase):
             writes, last = next(each for each in enumerate(events, 1) if each[1].version == version)
         self.assertFalse(last.listed)  # so the watch has seen every write
         self.assertRegex(key, b"^jobs/tracebacks/")
-        self.assertRegex(value, rb"ValueError: order \d+\n$")
+        self.assertRegex(value, rb"\nValueError\n$")
         self.assertLessEqual(writes, 1 + took_s // 60)
         timelimits.at_most(
             f"writes of the one traceback of {JOBS:,} failed jobs in {took_s:.0f} s",

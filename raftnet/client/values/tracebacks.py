@@ -3,6 +3,9 @@
 A *failure* is an exception's type and place, such as `KeyError (jobs.py:5)`. It is a part of the
 reason that endings.py writes into a message's history, so a reader finds the key from that text.
 Pools and readers of all releases must compute the same key.
+
+All jobs with the same failure share a traceback, so it has frames and exception types, but no
+exception texts. Pools of 0.4.0 and earlier have stored the texts too, and a reader removes them.
 """
 
 import re
@@ -13,8 +16,19 @@ from raftnet.wire.queueresults import Inspected
 from raftnet.wire.reservedkeys import KEY_BYTES_MAX, TRACEBACKS
 
 BYTES_MAX = 8_192
-_LAST_FRAME_BYTES = 2_048  # at least so much is kept of the last frame and the exception
 _GAP = b"\n  [...]\n"
+
+# The parts of a traceback. The lines inside an exception group begin with a margin.
+_MARGIN = rb"(?: +[|+] )?"
+_HEADING = (  # a line that the first frame or the type of an exception follows
+    rb"(?:Exception Group )?Traceback \(most recent call last\):"
+    rb"|The above exception was the direct cause of the following exception:"
+    rb"|During handling of the above exception, another exception occurred:"
+    rb"| +(?:\+-)?\+-+ (?:\d+|\.\.\.) -+"
+)
+_FILLER = rb"|  \[Previous line repeated \d+ more times?\]| +\+-+|and \d+ more exceptions?"
+_FRAME = rb'  File ".*", line \d+, in \S+'
+_TYPE = rb"([\w.<>\x80-\xff]+)(?::.*)?"
 
 
 class Stored(NamedTuple):
@@ -26,8 +40,34 @@ class Stored(NamedTuple):
     def document(self, value: bytes) -> dict[str, str]:
         """Return the failure, the key and the traceback in the key's `value`, as texts for JSON.
         Any client may have written the value, so it is cut and decoded leniently."""
-        fields = {"failure": self.failure, "key": self.key, "text": value[:BYTES_MAX]}
+        text = _without_texts(value[:BYTES_MAX])
+        fields = {"failure": self.failure, "key": self.key, "text": text}
         return {name: data.decode("utf-8", "backslashreplace") for name, data in fields.items()}
+
+
+def _without_texts(trace: bytes) -> bytes:
+    """Return only the headings, frames and exception types of a formatted traceback."""
+    kept = []
+    is_before_type = True  # after an exception's type come its text and its notes
+    is_in_frame = False
+    for line in trace.removesuffix(b"\n").split(b"\n"):
+        content = re.sub(rb"\A" + _MARGIN, b"", line)
+        if is_in_frame and content.startswith(b"    "):
+            kept.append(line)  # source code
+            continue
+        is_in_frame = bool(re.fullmatch(_FRAME, content))
+        if is_in_frame or re.fullmatch(_HEADING, content):
+            kept.append(line)
+            is_before_type = True
+        elif re.fullmatch(_FILLER, content):
+            kept.append(line)
+        elif line == _GAP.strip(b"\n"):  # the gap may have taken the type
+            kept.append(line)
+            is_before_type = False
+        elif is_before_type and (exception := re.fullmatch(_TYPE, content)):
+            kept.append(line.removesuffix(content) + exception[1])
+            is_before_type = False
+    return b"".join(line + b"\n" for line in kept)
 
 
 def failure_in(reason: bytes) -> bytes:
@@ -76,23 +116,13 @@ def candidates(queue: bytes, message: Inspected) -> list[Stored]:
     return [Stored(failure, key) for key in keys if key]
 
 
-def stored_value(trace: str) -> bytes:
-    """Return a traceback as UTF-8 of at most BYTES_MAX. Its end, from the last frame through the
-    exception's text, is shortened apart from the earlier frames. So a long exception text cannot
-    displace those."""
-    data = trace.encode("utf-8", "backslashreplace")
-    earlier_frames, frame_start, remainder = data.rpartition(b'  File "')
-    room = max(BYTES_MAX - len(earlier_frames), _LAST_FRAME_BYTES)
-    frame_and_exception = _without_middle(frame_start + remainder, room)
-    earlier_frames = _without_middle(earlier_frames, BYTES_MAX - len(frame_and_exception))
-    return earlier_frames + frame_and_exception
-
-
-def _without_middle(data: bytes, bytes_max: int) -> bytes:
-    """Remove the middle of a text that is too long, at line breaks if there are any nearby."""
-    if len(data) <= bytes_max:
+def stored_value(frames: str) -> bytes:
+    """Return a traceback as UTF-8 of at most BYTES_MAX. The middle of a longer one is removed, at
+    line breaks if there are any nearby."""
+    data = frames.encode("utf-8", "backslashreplace")
+    if len(data) <= BYTES_MAX:
         return data
-    half = (bytes_max - len(_GAP)) // 2
+    half = (BYTES_MAX - len(_GAP)) // 2
     # Drop the partial line at each side of the cut, if it has at most 200 bytes.
     head = re.sub(rb"\n.{0,200}\Z", b"", data[:half])
     tail = re.sub(rb"\A.{0,200}\n", b"", data[-half:])

@@ -4,8 +4,10 @@
 """
 
 import json
+import re
 import unittest
 
+from raftnet.client.values.tracebacks import key_of
 from tests.report.celerymessages import TASK_ID, celery_message
 from tests.support import launch
 from tests.web.page.browser import MISSING, PROGRAM, Browser
@@ -353,13 +355,26 @@ class TabsTest(unittest.TestCase):
             r"^Example traceback for ValueError \(tests/workers/jobs.py:\d+\)"
             r"\. It may be from another message.*\n+Traceback .*\n  File .*, in fail_",
         )
-        self.assertTrue(text.endswith(f"ValueError: fail {MARKUP}\\x1b[31m\\u202e"), text)
+        self.assertTrue(text.endswith("ValueError"), text)
+        self.assertIn(
+            "ValueError: fail other",
+            page.run(f"document.querySelector('#message-{second}').innerText"),
+        )
         page.resize(360, 740)
         self.shows("document.documentElement.scrollWidth", 360)
         page.click(f"#message-{second} .traceback-button")
         self.shows("document.querySelector('.traceback')", None)
         page.click(f"#message-{untraced} .traceback-button")
         page.sees("No traceback was found for this failure.")
+        page.click(f"#message-{untraced} .traceback-button")
+        self.shows("document.querySelector('.traceback')", None)
+        self.client.kv_put(  # as 0.4.0 stored it
+            key_of(b"traced", b"KeyError (a.py:1)"),
+            f'  File "a.py", line 1, in mail\n    {MARKUP}\x1b[31m\u202e\nKeyError: ada\n',
+        )
+        page.click(f"#message-{untraced} .traceback-button")
+        text = page.wait("document.querySelector('.traceback pre')?.innerText")
+        self.assertRegex(text, re.escape(f"{MARKUP}\\x1b[31m\\u202e") + r"\n+KeyError\Z")
         self.assertIsNone(
             page.run(f"document.querySelector('#message-{rejected} .traceback-button')")
         )

@@ -35,9 +35,9 @@ class Tracebacks:
         self._writes: dict[bytes, asyncio.Task[None]] = {}  # the writes in flight, by key
         self._has_warned = False
 
-    def add(self, job: Job) -> None:
-        """Store the traceback of a failed job in the background, unless the same failure was stored
-        within REFRESH_S, or the queue has too many."""
+    def add(self, job: Job, frames: str) -> None:
+        """Store a failed job's traceback, which has no exception texts, in the background. Do
+        nothing if the same failure was stored within REFRESH_S, or the queue has too many."""
         assert job.ending is not None, "the job has ended"
         queue = job.message.queue
         failure = failure_in(to_bytes(job.ending.reason))
@@ -49,7 +49,7 @@ class Tracebacks:
         if key in self._writes or not self._admit(self._written[queue], key):
             return
         self._written[queue][key] = clock()
-        self._writes[key] = asyncio.create_task(self._write(queue, key, stored_value(job.trace)))
+        self._writes[key] = asyncio.create_task(self._write(queue, key, stored_value(frames)))
 
     async def finish(self) -> None:
         """Wait briefly for the writes in flight, and abandon the rest."""
