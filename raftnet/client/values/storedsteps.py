@@ -16,6 +16,7 @@ from raftnet.config import WireConfig
 from raftnet.wire.reservedkeys import JobKeys
 
 KEPT_S = 90 * 86_400
+WAITING_REPORT_END = b', "waits": true}'  # of the JSON with the progress of a waiting workflow
 VALUE_BYTES_MAX = WireConfig().message_bytes_max
 Entries = dict[str, Any]
 

@@ -2,13 +2,14 @@
 
 A workflow usually deletes its keys with its acknowledgement. But a run that returns before its
 first step does not know that it is a workflow, and finding out would cost every job a request.
-So the pool checks many finished jobs at once. If that fails, the keys expire by themselves.
+So the pool checks many finished jobs at once. If it dies first, the keys expire by themselves.
 """
 
 import asyncio
 import contextlib
 import functools
 
+from raftnet.client.calls.retrying import may_heal
 from raftnet.client.calls.workflows import remove_leftovers
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.workers.pool.cluster import Cluster
@@ -53,8 +54,11 @@ class Sweeping:
                 async with asyncio.timeout(INTERVAL_S):
                     await self._finishing.wait()
             ids = self._ids.pop(queue)
-            with contextlib.suppress(RaftnetError):
+            try:
                 await self._cluster.try_once(
                     functools.partial(remove_leftovers, queue=queue, ids=ids)
                 )
+            except RaftnetError as error:
+                if may_heal(error) and not self._finishing.is_set():
+                    self._ids.setdefault(queue, []).extend(ids)
         del self._tasks[queue]
