@@ -41,6 +41,7 @@ class StoredFormTest(FaultCase):
                 "time sleep nap": [1002, 5],
                 "receive paid": {"until": None},
                 "time receive paid": [1007, None],
+                "strict": True,
                 "waits": ["receive paid"],
             },
         )

@@ -9,7 +9,7 @@ import contextvars
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NoReturn
 
 from raftnet.client import Reject
 from raftnet.client.values.storedsteps import Entries
@@ -19,6 +19,9 @@ from raftnet.wire.reservedkeys import JobKeys
 
 TIME = "time "  # the prefix of the entry with the times of a step or wait
 DELAY_MIN_S = 0.001  # the shortest delay of a message
+# The entry that a job gets with its first wait, except from a worker of 0.4.0 or earlier.
+_STRICT = "strict"
+_WAIT_PREFIXES = ("sleep ", "receive ", "gather ")
 
 
 class TimedOut(Reject, TimeoutError):
@@ -70,6 +73,8 @@ class RunState:
         self.reached: set[str] = set()  # the keys of the steps and waits called so far
         self.has_returned = False  # the task's function; its branches may still run
         self._used_names: set[str] = set()
+        # The tasks that the function has enqueued, by the keys of the steps around the enqueue.
+        self.enqueued: dict[tuple[str, ...], str] = {}
 
         # For the transaction that acknowledges the message:
         self.follow_ups: list[Operation] = []  # the enqueues of `then`
@@ -87,6 +92,45 @@ class RunState:
         """Whether the run may only finish its running steps, because the function has returned, the
         job must wait, or a checkpoint has failed."""
         return self.has_returned or bool(self.waits) or self.store.failure is not None
+
+    @property
+    def is_strict(self) -> bool:
+        """Whether a repeated enqueue and any change of a gather's calls are errors. A job whose
+        first wait was stored by 0.4.0 or earlier is exempt, so that it can finish."""
+        with self.store.lock:
+            entries = self.store.entries
+            return _STRICT in entries or not any(key.startswith(_WAIT_PREFIXES) for key in entries)
+
+    def note_enqueue(self, task: str) -> None:
+        """Note that the calling code has enqueued a call of this task."""
+        step_keys = tuple(step.key for step in enclosing_steps.get())
+        self.enqueued.setdefault(step_keys, task)
+
+    def repeating_enqueue(self) -> str | None:
+        """Return a task that the next run would enqueue again, because no step around its enqueue
+        is stored. Return None if there is no such task."""
+        for step_keys, task in self.enqueued.copy().items():  # other threads may add to it
+            if not any(key in self.store.entries for key in step_keys):
+                return task
+        return None
+
+    def check_suspension(self) -> None:
+        """Fail the run if it has left for a wait, and the next run would repeat an enqueue. `check`
+        cannot see an enqueue in another branch, in a `finally` block or in an unfinished step."""
+        task = self.repeating_enqueue()
+        wait_keys = self.reached.intersection(self.waits)  # a shutdown is not the task's wait
+        if task and wait_keys and self.is_strict:
+            self._refuse_wait(min(wait_keys), task)
+
+    def _refuse_wait(self, key: str, task: str) -> NoReturn:
+        """Reject the job. The task cannot catch this error, because it would then skip its wait, or
+        be retried and repeat the enqueue."""
+        self.store.fail(
+            TaskError(
+                f"{key:.80}: the job would enqueue {task:.80} again after this wait: give the "
+                'enqueue a step of its own, as in step("name", task.enqueue, ...)'
+            )
+        )
 
     @contextlib.contextmanager
     def named(self, kind: str, name: str) -> Iterator[str]:
@@ -160,7 +204,7 @@ class RunState:
         store = self.store
         with store.lock:
             if TIME + key not in store.entries:
-                store.note(self.time_entry(key, store.now(), has_ended=False))
+                self._begin_wait(key)
             began, duration_s = store.entries[TIME + key][:2]
             has_ended = False
             try:
@@ -173,6 +217,17 @@ class RunState:
             finally:
                 if has_ended and duration_s is None:  # a later run keeps the first duration
                     store.note(self.time_entry(key, began))
+
+    def _begin_wait(self, key: str) -> None:
+        """Note the start of a wait. Fail the run instead if it has enqueued outside all steps."""
+        store = self.store
+        if self.is_strict:
+            task = self.enqueued.get(())
+            if task:
+                self._refuse_wait(key, task)
+            if _STRICT not in store.entries:
+                store.note({_STRICT: True})
+        store.note(self.time_entry(key, store.now(), has_ended=False))
 
     def deadline(self, key: str) -> float:
         """Return the stored deadline of a wait, for sorting. A wait without one sorts first."""
