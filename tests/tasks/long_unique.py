@@ -14,11 +14,20 @@ print(flush=True), input()
 for _ in range(int(sys.argv[1])):
     os.write(1, b"%d %d\\n" % (time.monotonic_ns(), start_time.using(unique="a").enqueue().id))
 """
+EDITOR = """
+import os, random, sys
+from tests.tasks.realtasks import save
+print(flush=True), input()
+for _ in range(int(sys.argv[1])):
+    text = random.choice("AB")
+    job = save.using(unique="a", delay=random.choice((0, 0.02))).enqueue(text, text == "A")
+    os.write(1, f"{job.id} {text}\\n".encode())
+"""
 
 
 class UniqueTest(RealCase):
-    def producers(self, calls):
-        found = [self.spawn("-c", PRODUCER, str(calls), stdin=PIPE, stdout=PIPE) for _ in range(8)]
+    def producers(self, calls, program=PRODUCER):
+        found = [self.spawn("-c", program, str(calls), stdin=PIPE, stdout=PIPE) for _ in range(8)]
         for each in found:
             each.stdout.readline()
         for each in found:
@@ -46,3 +55,17 @@ class UniqueTest(RealCase):
                 self.assertGreater(task.job(id).result(LIMIT_S), int(began))
             self.notes()
             self.assertEqual(list(self.client.kv_list("shop/unique/")), [])
+
+    def test_different_calls_run_in_order(self):
+        self.pool(), self.pool("--concurrency", "4")
+        lines = []
+        for number, each in enumerate(self.producers(10, EDITOR)):
+            if number % 2:
+                lines.append(each.stdout.readline())
+                each.kill()
+            lines += each.stdout
+        saved = self.notes()
+        self.assertEqual(saved, sorted(saved))
+        for id, text in map(str.split, lines):
+            self.assertIn([int(id), text], saved)
+        self.assertEqual(list(self.client.kv_list("shop/unique/")), [])
