@@ -26,6 +26,13 @@ class Protection(enum.Enum):
     WHILE_NEEDED = enum.auto()  # until its job has ended, and a parent has read the result
 
 
+class OwnKey(str):
+    """A reserved key that raftnet has named itself. The client refuses to set the same name as a
+    plain string, because that comes from a user's program (client/calls/keyguard.py)."""
+
+    __slots__ = ()
+
+
 class KeyFamily(NamedTuple):
     """All keys with the same purpose."""
 
@@ -35,7 +42,7 @@ class KeyFamily(NamedTuple):
 
     def key(self, owner: str, name: int | str = "") -> str:
         """Return a key. Without a name, return the prefix of all of the owner's keys."""
-        return f"{owner}{self.folder}{name}"
+        return OwnKey(f"{owner}{self.folder}{name}")
 
     @property
     def folder_bytes(self) -> bytes:
@@ -89,6 +96,14 @@ CELERY_BINDING = KeyFamily("/exchange-bindings/", ".+", Protection.NEVER)
 # Collected from the definitions above, so that a new family cannot be forgotten.
 FAMILIES = [value for value in globals().values() if isinstance(value, KeyFamily)]
 
+# The families whose keys would replace or delete a user's key of the same name. The others have
+# random or hashed names, belong to Celery, or leave a foreign value alone, as those of SQS do.
+GUARDED = [
+    *(family for family in FAMILIES if family.name_pattern in (_ID, _ID_AND_SUBKEY)),
+    HISTORY,
+    DECLARED_SCHEDULES,
+]
+
 ZATT_PREFIX = b"zatt/"  # begins the keys of zatt's dictionary, which have no owner
 
 
@@ -128,14 +143,14 @@ class JobKeys(NamedTuple):
 
     def part(self, number: int) -> str:
         """Return the key of one part of a workflow's steps, which are split if they are big."""
-        return f"{self.parts_prefix}{number}"
+        return OwnKey(f"{self.parts_prefix}{number}")
 
     def children_marker(self, delivery: int, number: int) -> str:
         """Return the key that marks the children of one gather as not yet started.
 
         The parent's delivery number and a serial `number` make the key unique.
         """
-        return f"{self.steps}/{delivery}.{number}"
+        return OwnKey(f"{self.steps}/{delivery}.{number}")
 
     @property
     def inbox(self) -> str:

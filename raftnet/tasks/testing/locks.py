@@ -1,6 +1,8 @@
 """The locks of a MemoryClient. They never wait, and are also renewed in virtual time."""
 
 from raftnet.client import Leadership, Lock, LockError, StateRefusedError
+from raftnet.client.calls import keys
+from raftnet.client.running import perform
 from raftnet.config import MachineConfig
 
 _TTL_S_MAX = MachineConfig().ttl_ms_max / 1000
@@ -13,8 +15,9 @@ class MemoryLock(Lock):
         """Keep the lock while this much virtual time passes."""
         ttl_s = min(seconds + self._ttl_s, _TTL_S_MAX)
         claim = self._claim
+        renewal = keys.put(self._key, claim.owner, ttl_s, {"equals": claim.owner})
         try:
-            self._client.kv_put(self._key, claim.owner, ttl_s, {"equals": claim.owner})
+            perform(self._client, lambda _: renewal)
         except StateRefusedError as error:
             self._note_renewal(claim, error)
 

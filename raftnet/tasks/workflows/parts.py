@@ -17,7 +17,7 @@ from raftnet.client.values.storedsteps import (
     update,
 )
 from raftnet.tasks.calls import OPERATIONS_MAX, Operation, dumps
-from raftnet.wire.reservedkeys import JobKeys
+from raftnet.wire.reservedkeys import JobKeys, OwnKey
 
 TOTAL_BYTES_MAX = 64 << 20
 WHOLE_BYTES = 16 << 10  # up to this size, there are no parts
@@ -130,7 +130,9 @@ class Writer:
 
 def put(key: str | bytes, value: bytes) -> Operation:
     """Return the operation that stores one of a workflow's keys, with their usual ttl."""
-    return {"put": key, "value": value, "ttl": KEPT_S}
+    if isinstance(key, bytes):
+        key = key.decode(errors="surrogateescape")
+    return {"put": OwnKey(key), "value": value, "ttl": KEPT_S}
 
 
 def check_size(size: int, size_max: int, subject: str) -> None:
