@@ -13,6 +13,7 @@ from raftnet.client.aio import link
 from raftnet.client.blocking import link as blocking_link
 from raftnet.client.calls import jobs
 from raftnet.client.values.results import RESULT_BYTES_MAX
+from raftnet.wire.reservedkeys import OwnKey
 from raftnet.wire.watches import encode_watch
 from tests.client import asyncface
 from tests.support import forks
@@ -147,7 +148,10 @@ class ResultsTest(unittest.TestCase):
         until_watches(self.client, 0)
 
     def test_a_key_that_is_deleted_or_expires(self):
-        for remove in (self.client.kv_delete, lambda key: self.client.kv_put(key, "pending", 0.02)):
+        for remove in (
+            self.client.kv_delete,
+            lambda key: self.client.kv_put(OwnKey(key), "pending", 0.02),
+        ):
             job = self.queue.submit("a")
             future = self.waiting(job)
             remove(f"{self.queue.name}/jobs/{job.id}")

@@ -6,6 +6,7 @@ from unittest import mock
 from raftnet.client import MalformedError
 from raftnet.tasks import App, Retry, current, sleep
 from raftnet.tasks.delivery import skipmissed
+from raftnet.wire.reservedkeys import OwnKey
 from tests.tasks.test_app import AppCase
 
 
@@ -38,7 +39,7 @@ class OwnerTest(AppCase):
 
     def test_schedules_of_the_last_release(self):
         self.client.queue("mail").schedule("task:old", '{"task": "note"}', 5)
-        self.client.kv["shop/schedules"] = '["mail"]'
+        self.client.kv[OwnKey("shop/schedules")] = '["mail"]'
         for _ in range(2):
             self.assertEqual(self.deploy("crm", "b"), ["task:b", "task:old"])
         with self.assertLogs("raftnet"):

@@ -5,6 +5,7 @@ status is 1 if it finds anything."""
 import json
 import sys
 
+from raftnet.wire.reservedkeys import OwnKey
 from tests.history.records import append, record
 from tests.web.page.browser import Browser, Page
 from tests.web.page.whole import Whole
@@ -58,7 +59,7 @@ def main() -> int:
         jobs.pause()
         client.kv_put("a/b", "c")
         order = client.queue("orders").enqueue(json={"task": "order"})
-        client.kv_put(f"orders/steps/{order}", json={"receive paid": {"until": None}})
+        client.kv_put(OwnKey(f"orders/steps/{order}"), json={"receive paid": {"until": None}})
         client.queue("orders").lease(3_600)[0].nack(delay_s=3_600, reason="it failed")
         append(
             client,

@@ -15,6 +15,7 @@ import unittest
 from urllib.parse import quote
 
 from raftnet.localcluster.processes import free_ports
+from raftnet.wire.reservedkeys import OwnKey
 from tests.support import forks, timelimits
 from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.whole import Whole
@@ -520,7 +521,7 @@ class SecuredTest(unittest.TestCase):
 def _waiting_job(client):
     """Store a job that waits for an event, and return the address of its view."""
     id = client.queue("orders").enqueue(json={"task": "order"})
-    client.kv_put(f"orders/steps/{id}", json={"receive a/<b>\u202e": {"until": None}})
+    client.kv_put(OwnKey(f"orders/steps/{id}"), json={"receive a/<b>\u202e": {"until": None}})
     return f"#/queues/orders/jobs/{id}"
 
 
