@@ -46,13 +46,13 @@ class PreloadingTest(ProjectCase):
         super().setUpClass()
         cls.host, _ = cls.enterClassContext(postgres.running())
 
-    def test_used_engines_get_a_warning_whose_advice_works(self):
+    def test_used_engines_are_refused_with_advice_that_works(self):
         self.write("engines.py", ENGINES)
         urls = ["sqlite:///shop.db"]
         for driver in "psycopg", "psycopg2":
             urls.append(f"postgresql+{driver}://{postgres.USER}@/postgres?host={self.host}")
 
-        def log_with(remedy):
+        def log_with(remedy, status=0):
             return self.python(
                 *WORK,
                 "engines:query",
@@ -62,10 +62,13 @@ class PreloadingTest(ProjectCase):
                 "--processes=1",
                 "--burst",
                 URLS=" ".join(urls),
+                status=status,
                 REMEDY=remedy,
             ).stderr
 
-        self.assertRegex(log_with(""), r"share the file '.*/shop.db', the connection to '.*PGSQL")
+        self.assertRegex(
+            log_with("", status=2), r"share the file '.*/shop.db', the connection to '.*PGSQL"
+        )
         self.assertNotIn("WARNING", log_with("dispose"))
 
     def test_each_worker_has_its_own_connections_and_random_numbers(self):

@@ -6,6 +6,8 @@ An open descriptor is harmless if a fork handler closes it, or drops the object 
 running the handlers shows that. So if the imports have left anything open, the template forks a
 *trial* process, which collects its garbage, reports which descriptors are still in use, and exits.
 A worker cannot do this itself, because the collection would copy the memory that it shares.
+
+A file that is open only for reading is harmless too, because each worker opens it again.
 """
 
 import contextlib
@@ -22,7 +24,6 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 _SEARCHED_WITHOUT_PROC = range(1024)
-_ACCESS_FLAGS = os.O_ACCMODE | os.O_APPEND
 
 
 class _Suspect(NamedTuple):
@@ -62,16 +63,60 @@ def describe_shared(inherited: dict[int, os.stat_result]) -> list[str]:
     return list(dict.fromkeys(suspect.description for suspect in shared))
 
 
+def read_only_files(inherited: dict[int, os.stat_result]) -> dict[int, os.stat_result]:
+    """Return the files that the imports have left open, and that `reopen` can handle."""
+    return {
+        descriptor: status
+        for descriptor, status in _opened_since(inherited).items()
+        if stat.S_ISREG(status.st_mode) and _can_reopen(descriptor)
+    }
+
+
+def reopen(files: dict[int, os.stat_result]) -> None:
+    """Give this process its own position in each of these files, which it has inherited."""
+    for descriptor, status in files.items():
+        # A fork handler may have closed the descriptor, and used its number again.
+        if not (_can_reopen(descriptor) and os.path.samestat(os.fstat(descriptor), status)):
+            continue
+        with open(_proc_path(descriptor), "rb", buffering=0) as own:
+            own.seek(os.lseek(descriptor, 0, os.SEEK_CUR))
+            os.dup2(own.fileno(), descriptor, os.get_inheritable(descriptor))
+
+
+def _can_reopen(descriptor: int) -> bool:
+    try:
+        os.lseek(descriptor, 0, os.SEEK_CUR)
+        is_read_only = _access_mode(descriptor) == os.O_RDONLY
+    except OSError:  # it is closed, or has no position
+        return False
+    return is_read_only and os.access(_proc_path(descriptor), os.R_OK)
+
+
+def _access_mode(descriptor: int) -> int:
+    return fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE
+
+
+def _proc_path(descriptor: int) -> str:
+    return f"/proc/self/fd/{descriptor}"
+
+
 # --- what the imports have left open
+
+
+def _opened_since(inherited: dict[int, os.stat_result]) -> dict[int, os.stat_result]:
+    return {
+        descriptor: status
+        for descriptor, status in open_descriptors().items()
+        if not any(os.path.samestat(status, each) for each in inherited.values())
+    }
 
 
 def _find_suspects(inherited: dict[int, os.stat_result]) -> list[_Suspect]:
     logs = _log_descriptors()
     mapped_paths = _mapped_paths()
     suspects = []
-    for descriptor, status in open_descriptors().items():
-        is_inherited = any(os.path.samestat(status, each) for each in inherited.values())
-        if is_inherited or descriptor in logs:
+    for descriptor, status in _opened_since(inherited).items():
+        if descriptor in logs:
             continue
         description = None
         with contextlib.suppress(OSError):  # it has no peer, or a thread has just closed it
@@ -125,11 +170,12 @@ def _describe_connection(descriptor: int) -> str | None:
 
 
 def _describe_data_file(descriptor: int, mapped_paths: set[str]) -> str | None:
-    """Return None for a file that is only appended to, or is mapped into memory."""
-    if fcntl.fcntl(descriptor, fcntl.F_GETFL) & _ACCESS_FLAGS == os.O_WRONLY | os.O_APPEND:
+    """Return None for a file that is only read, only written, or mapped into memory. Writers
+    that share a position do not overwrite each other's output."""
+    if _access_mode(descriptor) == os.O_WRONLY or _can_reopen(descriptor):
         return None
     try:
-        path = os.readlink(f"/proc/self/fd/{descriptor}")
+        path = os.readlink(_proc_path(descriptor))
     except OSError:
         return f"the file with descriptor {descriptor}"
     if path in mapped_paths:
@@ -186,9 +232,10 @@ def _run_trial(suspects: list[_Suspect]) -> list[_Suspect]:
 def _check_in_trial(suspects: list[_Suspect], postgres_before: set[int]) -> list[bool]:
     """Return for each suspect whether it is in use, now that the fork handlers have run."""
     warnings.simplefilter("ignore", ResourceWarning)
-    # redis-py does this itself, when a new process first uses the pool.
-    for pool in _instances("redis.connection", "ConnectionPool"):
-        pool.reset()
+    # These libraries do this themselves, when a new process first uses the pool.
+    for module_name in ("redis.connection", "valkey.connection"):
+        for pool in _instances(module_name, "ConnectionPool"):
+            pool.reset()
     gc.unfreeze()
     gc.collect()
     dropped = postgres_before - _postgres_descriptors()
