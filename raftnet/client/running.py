@@ -4,7 +4,7 @@ import contextlib
 import functools
 import math
 from collections.abc import Callable, Hashable
-from typing import Any
+from typing import Any, NoReturn
 
 from raftnet.client.blocking.stopping import Stop
 from raftnet.client.calls import keys, leases
@@ -20,12 +20,36 @@ from raftnet.wire.slots import slot_of
 from raftnet.wire.watches import WatchWhat, decode_watch_event, encode_watch
 
 _LEASE_WAIT_S = 20.0  # the longest wait that protocol.md recommends
+# Each use of a cluster by a Client, or by its queues, jobs and locks, begins with one of these.
+_ENTRANCES = (
+    "_send",
+    "_ask",
+    "_exchange",
+    "_pool_of",
+    "_check_usable",
+    "watch",
+    "backup",
+    "snapshot",
+)
 
 
 def perform(client: Any, call: Callable[[CallerState], Operation[Any]]) -> Any:
     """Run the operation that `call` returns for the current thread or task, and return its result.
     With an AsyncClient, return an awaitable."""
     return client._perform(call(client._caller))
+
+
+def refuse_requests(client: Client, refuse: Callable[..., NoReturn]) -> None:
+    """Make the client call `refuse` instead of using its cluster, until `allow_requests`. This
+    shadows its methods, so that other clients pay for no check."""
+    for name in _ENTRANCES:
+        setattr(client, name, refuse)
+
+
+def allow_requests(client: Client) -> None:
+    """Undo `refuse_requests`, if it was called."""
+    for name in _ENTRANCES:
+        vars(client).pop(name, None)
 
 
 def shard_of(client: Client, queue: str) -> Hashable:
