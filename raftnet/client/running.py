@@ -8,7 +8,7 @@ from typing import Any, NoReturn
 
 from raftnet.client.blocking.stopping import Stop
 from raftnet.client.calls import keys, leases
-from raftnet.client.calls.state import CallerState
+from raftnet.client.calls.state import CallerState, HasQueues
 from raftnet.client.calls.steps import Operation, Question
 from raftnet.client.client import Client
 from raftnet.client.queue import Queue
@@ -37,6 +37,11 @@ def perform(client: Any, call: Callable[[CallerState], Operation[Any]]) -> Any:
     """Run the operation that `call` returns for the current thread or task, and return its result.
     With an AsyncClient, return an awaitable."""
     return client._perform(call(client._caller))
+
+
+def reserve_keys(client: Client, app: HasQueues) -> None:
+    """Make the client refuse the reserved keys of the app's queues, also before those exist."""
+    client._client_state.apps.add(app)
 
 
 def refuse_requests(client: Client, refuse: Callable[..., NoReturn]) -> None:
