@@ -329,6 +329,19 @@ class UnsetTest(AppCase):
         self.cluster.run()
         self.assertEqual((job.result(), self.seen[-1]), (True, [{"email": "a"}]))
 
+    def test_the_order_of_a_set_does_not_change_the_calls_of_a_gather(self):
+        class Tagged(BaseModel):
+            tags: set[int]
+
+        @self.app.task
+        def total(model: Tagged) -> int:
+            return sum(model.tags)
+
+        orders = iter([[0, 8]])  # these collide in a small set, which keeps their order
+        job = self.start(lambda: gather("all", [total.bind(Tagged(tags=next(orders, [8, 0])))]))
+        self.cluster.run()
+        self.assertEqual(job.result(), [8])
+
     def test_the_notes_of_many_models_take_little_room(self):
         job = self.update.enqueue(more=[Change()] * 33_000)  # 97 % of a message
         self.cluster.run()

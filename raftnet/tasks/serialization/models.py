@@ -125,12 +125,14 @@ def write(kind: Any, model: Any, place: Place) -> Any:
         data = convert_untyped(dump, place)
         try:
             received = _validate(kind, data)
-            is_complete = not _has_generated_default(received)
+            received_parts = _all_parts(received)
             if received != model:
                 # `compare` raises Misfit for any difference that the note cannot carry.
                 note = notes.find(model, received)
                 compare(model, notes.restore(received, note), place)
-            if is_complete:
+            if any(isinstance(part, set | frozenset) for part in received_parts):
+                data = _DumpRewriter().rewrite(model, data)  # sorts the sets
+            if not any(map(_has_generated_default, received_parts)):
                 return data
             incomplete_dumps.append(data)
         except Exception as error:  # noqa: BLE001  # user code may raise anything
@@ -144,24 +146,28 @@ def write(kind: Any, model: Any, place: Place) -> Any:
     raise errors[-1]
 
 
-def _has_generated_default(model: Any) -> bool:
-    """Return whether a factory such as date.today has filled an unset field, in the model or in
-    anything that it contains. In the worker, that factory could return another value."""
-    all_parts = [model]
-    seen = set()
-    for part in all_parts:  # the list grows during the loop
-        if type(part) in ATOMS or id(part) in seen:
+def _all_parts(model: Any) -> abc.Collection[Any]:
+    """Return the model and everything that it contains, except for atoms."""
+    to_visit = [model]
+    parts_by_id = {}
+    for part in to_visit:  # the list grows during the loop
+        if type(part) not in ATOMS and id(part) not in parts_by_id:
+            parts_by_id[id(part)] = part
+            to_visit += parts_of(part)
+    return parts_by_id.values()
+
+
+def _has_generated_default(part: Any) -> bool:
+    """Return whether this is a model in which a factory such as date.today has filled an unset
+    field. In the worker, that factory could return another value."""
+    if not is_model(part):
+        return False
+    for unset_name in vars(part).keys() - part.model_fields_set:
+        info = type(part).model_fields.get(unset_name)
+        if info is None or info.default_factory is None:
             continue
-        seen.add(id(part))
-        all_parts += parts_of(part)
-        if not is_model(part):
-            continue
-        for unset_name in vars(part).keys() - part.model_fields_set:
-            info = type(part).model_fields.get(unset_name)
-            if info is None or info.default_factory is None:
-                continue
-            if info.default_factory not in _CONSTANT_FACTORIES:
-                return True
+        if info.default_factory not in _CONSTANT_FACTORIES:
+            return True
     return False
 
 
@@ -183,7 +189,8 @@ def _candidate_dumps(model: Any) -> abc.Iterator[Any]:
 
 
 class _DumpRewriter:
-    """Gives the paths in a dump forward slashes, and optionally moves or omits fields."""
+    """Gives the paths in a dump forward slashes, sorts its sets, and optionally moves or omits
+    fields."""
 
     def __init__(self, *, uses_input_aliases: bool = False, omits_defaults: bool = False):
         # Move each field from its name to its validation alias.
@@ -204,7 +211,10 @@ class _DumpRewriter:
         if type(dump) is list and isinstance(value, list | tuple | deque | abc.Set):
             if len(value) != len(dump):
                 return dump
-            return [self.rewrite(item, dumped_item) for item, dumped_item in zip(value, dump)]
+            items = [self.rewrite(item, dumped_item) for item, dumped_item in zip(value, dump)]
+            if isinstance(value, set | frozenset):
+                items.sort(key=repr)  # so equal models give equal messages, in every process
+            return items
         if type(dump) is not dict:
             return dump
         if isinstance(value, abc.Mapping) and len(value) == len(dump):
