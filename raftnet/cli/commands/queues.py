@@ -268,7 +268,7 @@ def _say_what_remains(client: Client, name: str, output: Output) -> None:
     "number of messages moved.", _QUEUE_NEEDED,
     argument("--to", metavar="QUEUE", default="",
              help="move the messages to this queue instead, including messages that did not come "
-             "from another queue; workflows run their stored steps again there"),
+             "from another queue; refused if one is a workflow with stored steps"),
     one_of(argument("-n", dest="count", metavar="COUNT", type=kinds.positive,
                     help="move only the first COUNT messages (default: all)"),
            argument("--id", dest="ids", metavar="ID", nargs="+",

@@ -82,8 +82,8 @@ ROUTES = (
             Parameter(
                 "to",
                 str,
-                "move the messages to this queue instead, where workflows run "
-                "their stored steps again",
+                "move the messages to this queue instead; refused if one is a workflow with "
+                "stored steps",
                 SHORT,
             ),
             Parameter(

@@ -18,8 +18,10 @@ import uuid
 from collections.abc import Callable
 from contextlib import suppress
 
+from raftnet.client.calls import redriving
 from raftnet.client.calls.topics import as_text
-from raftnet.client.values.checks import to_bytes
+from raftnet.client.running import perform
+from raftnet.client.values.checks import queue_name, to_bytes
 from raftnet.config import MachineConfig
 from raftnet.errors import RaftnetError, StateRefusedError
 from raftnet.web.sqs import queues
@@ -79,6 +81,8 @@ async def start_task(call: Call) -> Object:
             f"{shown(source)} is not a dead-letter queue: give a SourceArn that is in "
             "the RedrivePolicy of a queue"
         )
+    if target:  # each step checks only its own messages, after the earlier steps have moved theirs
+        await perform(call.client, lambda _: redriving.check(queue_name(source), target))
     handle = _task_handle(call, task["SourceArn"])
     counts = await call.client.queue(source).describe()
     task |= {

@@ -6,6 +6,7 @@ import json
 from unittest import mock
 
 from raftnet.web.sqs import deadletters
+from raftnet.wire.reservedkeys import JobKeys
 from tests.web.sqs.asking import url_of
 from tests.web.sqs.messaging import FIFO, MessageCase
 from tests.web.sqs.test_receiving import handle_of, redrive_policy
@@ -165,6 +166,23 @@ class MoveTaskTest(DeadLetterCase):
             },
         )
         self.assertEqual([await self.bodies(name) for name in "qrs"], [[], ["a", "b"], ["c"]])
+
+    async def test_no_task_starts_that_would_take_a_workflow_from_its_steps(self):
+        await self.create("to")
+        await self.fail_all(*"abcde")
+        _, letters = await self.client.queue("q").inspect(5)
+        steps = JobKeys("r", letters[-1].id).steps
+        await self.client.kv_put(steps, '{"step charge": [null]}')
+        await self.refused(
+            INVALID,
+            "StartMessageMoveTask",
+            SourceArn=arn("q"),
+            DestinationArn=arn("to"),
+            MaxNumberOfMessagesPerSecond=2,
+        )
+        self.assertEqual((await self.tasks(), await self.bodies("to")), ([], []))
+        await self.start(DestinationArn=arn("r"))
+        self.assertEqual(await self.ended(), ("COMPLETED", 5, None))
 
     async def test_a_rate_a_destination_and_one_task_at_a_time(self):
         await self.create("to")
