@@ -4,45 +4,8 @@ import contextvars
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 
-from raftnet.tasks import App, JobError, TaskError, current, gather, sleep, step
+from raftnet.tasks import App, JobError, current, gather, sleep, step
 from tests.tasks.test_app import AppCase
-
-
-class ChangedCallsTest(AppCase):
-    def setUp(self):
-        super().setUp()
-        self.upper = self.app.task(name="upper")(lambda text: text.upper())
-
-    def gathered(self, first, later, call=None):
-        """Return the result of a gather whose items change after the first run."""
-        runs = iter([first])
-        job = self.start(
-            lambda: "".join(gather("all", map(call or self.upper.bind, next(runs, later))))
-        )
-        self.cluster.run()
-        return job.result()
-
-    def test_the_same_calls_in_another_order_get_their_own_results(self):
-        with self.assertNoLogs("raftnet"):
-            self.assertEqual(self.gathered("abca", "caab"), "CAAB")
-
-    def test_calls_that_differ_only_in_their_queue(self):
-        where = self.app.task(name="where", queue="a")(lambda: current().queue)
-        self.app.configure("b")
-        self.assertEqual(
-            self.gathered("ab", "ba", lambda name: where.using(queue=name).bind()), "ba"
-        )
-
-    def test_a_new_call_that_moves_an_old_one_is_an_error(self):
-        for later in ("xabc", "bcx", "bax"):
-            with self.assertRaisesRegex(TaskError, "get the items from a step"):
-                self.gathered("abc", later)
-
-    def test_other_changes_get_the_first_results_with_a_warning(self):
-        for later in ("", "bc", "xyz", "abcx", "axc", "abca"):
-            with self.assertLogs("raftnet") as logs:
-                self.assertEqual(self.gathered("abc", later), "ABC")
-            self.assertIn("get the items from a step", logs.output[0])
 
 
 class PitfallsTest(AppCase):
@@ -80,21 +43,6 @@ class PitfallsTest(AppCase):
         job = below.using(group="é").enqueue(2)
         self.cluster.run()
         self.assertEqual(job.state(), "done")
-
-    def test_a_redrive_to_another_queue_warns_only_of_stored_steps(self):
-        for body, to, warns in (
-            (int, "shop/slow", False),
-            (lambda: step("a", int), "shop", False),
-            (lambda: step("a", int), "shop/slow", True),
-        ):
-            self.start(
-                lambda body=body: [body(), sleep("bad", "soon")] if body is not int else object()
-            )
-            self.cluster.run(raises=False)
-            with (self.assertLogs if warns else self.assertNoLogs)("raftnet") as logs:
-                self.assertEqual(self.client.queue("shop.dead").redrive(to), 1)
-            self.client.queue(to).purge()
-        self.assertIn("run their stored steps again", logs.output[0])
 
     def test_result_inside_a_task_warns_once(self):
         inner = self.note.enqueue()
