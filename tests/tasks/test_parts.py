@@ -8,6 +8,7 @@ from raftnet.client import StateRefusedError
 from raftnet.client.calls.workflows import remove_leftovers
 from raftnet.tasks import Reject, TaskError, gather, receive, sleep, step
 from raftnet.tasks.workflows import checkpoints, parts
+from raftnet.wire.reservedkeys import OwnKey
 from tests.tasks.test_checkpoints import FaultCase
 
 
@@ -169,6 +170,6 @@ class StoredFormTest(FaultCase):
             )
 
         for key in keys(range(1, 24)):
-            self.client.kv[key] = "x" * 500_000 if key.count("/") == 2 else ""
+            self.client.kv[OwnKey(key)] = "x" * 500_000 if key.count("/") == 2 else ""
         self.client._perform(remove_leftovers(self.client._caller, "shop", range(2, 2500, 2)))
         self.assertEqual(self.leftovers(), keys(range(1, 24, 2)))
