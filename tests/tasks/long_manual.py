@@ -32,21 +32,28 @@ PAGES = (
 )
 BLOCKS = [block for name in PAGES for block in blocks.read(f"raftnet/docs/tasks/{name}.md")]
 FILES = {name[1]: block.text for block in BLOCKS if (name := re.match(r"# (\w+\.py)", block.text))}
+LOGINS = {
+    "PASSWORDS": '{"ada@example.com": "a", "bob@example.com": "b"}',
+    "WEBHOOK_SECRET": "right",
+}
 ORDER = """
 import httpx, pathlib, shop, sys
 from PIL import Image
 Image.new("RGB", (400, 800)).save("cat.png")
 print(repr(shop.thumbnail.enqueue(pathlib.Path("cat.png")).result(100)))
-with httpx.Client(base_url=sys.argv[1], timeout=100) as web:
-    id = web.post("/orders?to=ada@example.com", json=[1, 2, 3]).raise_for_status().json()
+with httpx.Client(base_url=sys.argv[1], timeout=100, auth=("ada@example.com", "a")) as web:
+    id = web.post("/orders", json=[1, 2, 3]).raise_for_status().json()
     shop.checkout.job(id).result(100)
     print(web.get(f"/orders/{id}").json())
+    strangers = ("bob@example.com", "b"), ("ada@example.com", "b"), ("eve@example.com", ""), None
+    print(*(web.get(f"/orders/{id}", auth=login).status_code for login in strangers))
 print(shop.report.enqueue().result(100))
 """
 EXPORT = """
 import exports, httpx, re, sys
 from tools.processes import wait_until
 with httpx.Client(base_url=sys.argv[1], timeout=100, follow_redirects=True) as web:
+    web.auth = ("ada@example.com", "a")
     def shows(url, pattern):
         wait_until(lambda: re.search(pattern, web.get(url).text, re.S), 60, pattern)
     shows(web.post("/exports?rows=2").url, "value=1.0.*done")
@@ -58,7 +65,8 @@ with httpx.Client(base_url=sys.argv[1], timeout=100, follow_redirects=True) as w
 PAYMENT = """
 import httpx, payments, sys
 job = payments.order.enqueue("owl")
-print(httpx.post(f"{sys.argv[1]}/paid/{job.id}", json={"address": "Oslo"}, timeout=100).text)
+with httpx.Client(base_url=sys.argv[1], timeout=100, headers={"secret": "right"}) as web:
+    print(web.post(f"/paid/{job.id}", json={"address": "Oslo"}).text)
 print(job.result(100))
 """
 TRACED = """
@@ -162,7 +170,7 @@ class ManualTest(ProjectCase):
                     "warning",
                 ],
                 cwd=self.folder,
-                env=self.variables,
+                env=self.variables | LOGINS,
             )
         )
         self.addCleanup(server.kill)
@@ -196,7 +204,7 @@ class ManualTest(ProjectCase):
         )
         self.assertEqual(
             self.python("-c", ORDER, self.start_uvicorn("shop:api")).stdout,
-            "PosixPath('cat-small.png')\n6.30\nNone\n",
+            "PosixPath('cat-small.png')\n6.30\n404 401 401 401\nNone\n",
         )
         wait_until(lambda: not self.unfinished(self.client.queue("shop")), LIMIT_S, "all is done")
         self.assertRegex("|".join(mail.mails), r"^\|Subject: Order [-0-9a-f]{36}\s+Total: 6.30\s+$")
@@ -247,7 +255,8 @@ class ManualTest(ProjectCase):
             and not name.startswith("test_")
         }
         self.assertEqual(
-            with_libraries, {"exports.py", "profiles.py", "shop.py", "signups.py", "webhook.py"}
+            with_libraries,
+            {"exports.py", "owners.py", "profiles.py", "shop.py", "signups.py", "webhook.py"},
         )
 
     def test_each_run_is_a_span_of_opentelemetry(self):
