@@ -213,7 +213,30 @@ class DeploymentTest(AppCase):
             self.deploy(lambda app, note: app.schedule(note.bind(), cron="soon", name="new"))
         self.assertEqual([each.name for each in self.client.schedules()], [before[0][1]])
 
+    def test_the_delivery_limit_is_raised_for_a_task_that_needs_more(self):
+        attempts = []
+
+        @self.app.task(retries=25, backoff=1, backoff_max=1)
+        def stubborn():
+            attempts.append(current().attempt)
+            raise OSError
+
+        with self.assertNoLogs("raftnet"):
+            self.app.deploy()
+        stubborn.enqueue()
+        self.cluster.run("1h", raises=False)
+        self.assertEqual(len(attempts), 26)
+
+    def test_a_lowered_delivery_limit_is_kept(self):
+        queue = self.client.queue("shop")
+        queue.configure(delivery_limit=3)
+        self.app.task(name="many", retries=5)(print)
+        with self.assertLogs("raftnet"):
+            self.app.deploy()
+        self.assertEqual(queue.describe().settings["delivery_limit"], 3)
+
     def test_retries_beyond_the_delivery_limit_are_reported(self):
+        self.app.configure(delivery_limit=20)
         self.app.task(name="fine", retries=19)(print)
         self.app.task(name="many", retries=20)(print)
         with self.assertLogs("raftnet") as logs:
