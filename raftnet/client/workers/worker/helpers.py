@@ -9,7 +9,6 @@ from raftnet.client.workers.sessions import session_members
 from raftnet.client.workers.worker.isolation import flush_output
 
 EXECUTOR = "asyncio"  # the prefix of the default executor's thread names
-SHARED_THREADS = (EXECUTOR, reporting.THREAD)  # the prefixes of the worker's own threads' names
 
 
 def has_new_threads(earlier_threads: list[threading.Thread]) -> bool:
@@ -18,7 +17,8 @@ def has_new_threads(earlier_threads: list[threading.Thread]) -> bool:
     The worker's own threads are those of the default executor, and those that store progress.
     """
     new_threads = set(threading.enumerate()).difference(earlier_threads)
-    return any(not thread.name.startswith(SHARED_THREADS) for thread in new_threads)
+    worker_prefixes = (EXECUTOR, reporting.THREAD)
+    return any(not thread.name.startswith(worker_prefixes) for thread in new_threads)
 
 
 def has_processes() -> bool:
