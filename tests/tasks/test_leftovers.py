@@ -1,5 +1,8 @@
 """No key of a job that has succeeded outlives the job's keep time."""
 
+import asyncio
+import os
+import signal
 import threading
 import unittest
 from contextvars import copy_context
@@ -7,10 +10,12 @@ from unittest import mock
 
 from raftnet.client import NoAnswerError
 from raftnet.client.workers import reporting
+from raftnet.client.workers.pool.sweeping import Sweeping
 from raftnet.client.workers.reporting import Phase, Report
 from raftnet.tasks import agather, current, gather, report, sleep, step
 from raftnet.tasks.connection import Connection
 from tests.tasks import test_app
+from tests.workers.pools import PoolCase
 
 
 class LeftoversCase(test_app.AppCase):
@@ -135,3 +140,31 @@ class RenewalTest(unittest.TestCase):
             threads[0].join(30)
         self.assertEqual(phases, [*[Phase.RUNNING] * 4, Phase.ENDED])
         self.assertFalse(threads[0].is_alive())
+
+
+class SweepingTest(unittest.IsolatedAsyncioTestCase):
+    async def test_a_sweep_is_repeated_after_an_outage(self):
+        swept = asyncio.Queue()
+
+        async def try_once(call):
+            swept.put_nowait(call.keywords["ids"])
+            raise NoAnswerError("an outage", known=True)
+
+        sweeping = Sweeping(mock.Mock(try_once=try_once))
+        sweeping.add(mock.Mock(queue="shop", id=7))
+        async with asyncio.timeout(30):
+            self.assertEqual([await swept.get(), await swept.get()], [[7], [7]])
+        await sweeping.finish()
+
+
+class PoolTest(PoolCase):
+    def test_the_report_of_a_killed_worker_expires_with_the_result(self):
+        self.queue.configure(delivery_limit=2, backoff=0)
+        self.start_pool("tests.tasks.reporters:app")
+        job = self.queue.submit(json={"task": "killed_once"}, keep_s=60)
+        pid = self.until(lambda: job.progress().value, "the report arrives")
+        os.kill(pid, signal.SIGTERM if os.name == "nt" else signal.SIGKILL)
+        self.until(lambda: job.state() == "done", "the next attempt succeeds")
+        progress = self.client.kv_get(f"jobs/progress/{job.id}")
+        result = self.client.kv_get(f"jobs/jobs/{job.id}")
+        self.assertLessEqual(progress.expires_ms, result.expires_ms)
