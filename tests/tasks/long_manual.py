@@ -58,6 +58,8 @@ with httpx.Client(base_url=sys.argv[1], timeout=100, follow_redirects=True) as w
         wait_until(lambda: re.search(pattern, web.get(url).text, re.S), 60, pattern)
     shows(web.post("/exports?rows=2").url, "value=1.0.*done")
     shows(url := web.post("/exports?rows=10000").url, "value=0.0*[1-9].*pending.*<button>")
+    for method in "GET", "POST":
+        assert web.request(method, url, auth=("bob@example.com", "b")).status_code == 404
     web.post(url)
     shows(url, "failed")
     exports.export.job(url.path.split("/")[-1]).result()
@@ -223,7 +225,7 @@ class ManualTest(ProjectCase):
             self.assertRegex(log, line)
 
     def test_the_export_shows_its_progress_and_is_cancelled(self):
-        self.assertLessEqual(len(FILES["exports.py"].splitlines()), 25)
+        self.assertLessEqual(len(FILES["exports.py"].splitlines()), 27)
         self.start_pool("exports:app", self.folder, self.variables)
         url = self.start_uvicorn("exports:api")
         self.assertIn("failed: 'cancelled'", self.python("-c", EXPORT, url, status=1).stderr)
