@@ -16,6 +16,7 @@ from raftnet.celery import (
     notices,
     publishing,
     revocations,
+    sendtimes,
     workerprocess,
 )
 from raftnet.celery.cluster import Cluster
@@ -123,6 +124,7 @@ class Channel(virtual.Channel):
     ) -> None:
         revoked_ids = revocations.revoked_by(message, exchange)
         self._inplace_augment_message(message, exchange, routing_key)
+        sendtimes.note_publish(message)
 
         def publish(dedup: str | None = None) -> None:
             revocations.remember(self._cluster, revoked_ids)
@@ -168,6 +170,7 @@ class Channel(virtual.Channel):
     ) -> None:
         name = self._router.queue_name(queue)
         keeper = self._keeper_of(name)
+        revocations.enforce_in_worker()
 
         def deliver(leased: LeasedMessage) -> None:
             message = self._receive(leased, _Unsettled(keeper, leased.id, has_slot=True), no_ack)
@@ -217,6 +220,7 @@ class Channel(virtual.Channel):
             payload = envelope.decode(leased.data)
             payload["properties"]["delivery_tag"] = tag
             payload["properties"]["delivery_info"]["redelivered"] = leased.deliveries > 1
+            sendtimes.note_arrival(payload, leased)
             message = self.Message(payload, channel=self)
         except Exception:  # noqa: BLE001  # any program can enqueue any bytes
             failures.warn(
@@ -227,6 +231,7 @@ class Channel(virtual.Channel):
             self._settle(tag, Ending.REJECT)
             return None
         message.leased = leased  # for the figures
+        message.raftnet_cluster = self._cluster  # for revocations
         # kombu has decompressed the payload. A retry or a copy must not claim to be compressed.
         message.headers.pop("compression", None)
         if no_ack:

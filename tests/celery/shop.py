@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
-from celery import Celery, chord, current_app, current_task, shared_task, signals
+from celery import Celery, chord, current_app, current_task, shared_task, signals, signature
 from celery.exceptions import Reject
 from kombu import Exchange, Queue
 from kombu.common import Broadcast
@@ -135,6 +135,26 @@ def third_time_lucky(self):
     if self.request.retries < 2:
         raise self.retry(countdown=0.1)
     return self.request.retries
+
+
+@shared_task(name="note_and_retry", bind=True)
+def note_and_retry(self, text, countdown, revoke=False):
+    """Record two attempts. With `revoke`, the task is revoked during the first one."""
+    write_note(f"{text} {self.request.retries}")
+    if revoke:
+        current_app.control.revoke(self.request.id)
+    if not self.request.retries:
+        raise self.retry(countdown=countdown)
+
+
+@shared_task(name="send")
+def send(task):
+    signature(task).delay()
+
+
+@shared_task(name="become", bind=True)
+def become(self, task):
+    return self.replace(signature(task))
 
 
 @shared_task(name="progress", bind=True)
