@@ -146,11 +146,10 @@ class Channel(virtual.Channel):
         destinations = self._router.destinations(exchange, routing_key)
         if destinations:
             publishing.enqueue(self._cluster, message, destinations, dedup)
-        elif "task" in message["headers"]:
-            failures.warn(
-                "route a task",
-                f"no queue is bound to the exchange {exchange!r} with "
-                f"the routing key {routing_key!r}; dropped",
+        elif "task" in message["headers"] and self.typeof(exchange).type != "fanout":
+            raise OperationalError(
+                f"raftnet cannot route a task: no queue is bound to the exchange {exchange!r} with "
+                f"the routing key {routing_key!r}; name a queue, or start a worker that declares one"
             )
 
     # --- consuming

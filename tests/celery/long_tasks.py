@@ -3,6 +3,9 @@
 python -m unittest tests.celery.long_tasks
 """
 
+import base64
+import json
+import os
 import pickle
 import tempfile
 import time
@@ -13,7 +16,7 @@ from unittest import mock
 from celery import chain, chord, exceptions, group
 from kombu.exceptions import OperationalError
 
-from raftnet.celery import Backend, results
+from raftnet.celery import results
 from raftnet.client import Client
 from raftnet.report.celerycalls import celery_call
 from tests.celery import shop
@@ -259,9 +262,8 @@ class Routing(ShopCase):
 
     def test_a_direct_exchange(self):
         self.assertEqual(self.copies("work", "work.other", ["other"]), 1)
-        with self.assertLogs("raftnet") as logs:
-            self.assertEqual(self.copies("work", "work.unknown", ["other"]), 0)
-        self.assertIn("no queue is bound to the exchange 'work'", logs.output[0])
+        with self.assertRaisesRegex(OperationalError, "no queue is bound to the exchange 'work'"):
+            self.copies("work", "work.unknown", ["other"])
 
     def test_a_topic_exchange(self):
         self.assertEqual(self.copies("news", "daily.mail", ["mail", "audit"]), 2)
@@ -362,24 +364,100 @@ class Refusals(unittest.TestCase):
 
 
 class SettingsForTls(unittest.TestCase):
-    SETTINGS = ("broker_use_ssl", "redis_backend_use_ssl")
+    DEMANDS = (
+        ("broker_use_ssl", {"broker_use_ssl": {"ssl_cert_reqs": 0}}),
+        ("redis_backend_use_ssl", {"redis_backend_use_ssl": {"ssl_cert_reqs": 2}}),
+        ("ssl", {"broker_transport_options": {"ssl": True}}),
+        ("is_secure", {"broker_transport_options": {"is_secure": "True"}}),
+        ("ssl_ca_certs", {"result_backend_transport_options": {"ssl_ca_certs": "ca.pem"}}),
+    )
 
-    def connect_twice(self, url):
-        with Project(url, **dict.fromkeys(self.SETTINGS, True)) as other:
-            for _ in range(2):
-                with other.app.connection() as connection:
-                    connection.connect()
-                Backend(app=other.app)
+    @classmethod
+    def setUpClass(cls):
+        cls.plain = cls.enterClassContext(LocalCluster(1)).start()
 
-    def test_each_gets_one_warning_without_encryption(self):
-        with LocalCluster(1) as cluster, self.assertLogs("raftnet") as logs:
-            self.connect_twice(url_of(cluster.start()))
-        for setting, warning in zip(self.SETTINGS, logs.output, strict=True):
-            self.assertRegex(warning, f"ignores {setting}.*not encrypted.*--secret")
+    def connect(self, url, **settings):
+        with Project(url, **settings) as other, other.app.connection() as connection:
+            connection.connect()
+            other.app.backend.as_uri()
 
-    def test_none_gets_a_warning_with_a_token(self):
-        with self.assertNoLogs("raftnet"):
-            self.connect_twice(project.settings["broker_url"])
+    def test_each_is_refused_without_encryption(self):
+        for name, settings in self.DEMANDS:
+            with (
+                self.subTest(name),
+                Project(url_of(self.plain), **settings),
+                self.assertRaisesRegex(
+                    exceptions.ImproperlyConfigured, f": {name} is set.*not be encrypted.*--secret"
+                ),
+            ):
+                add.delay(1, 2)
+        with Client(self.plain.endpoint) as plain:
+            self.assertEqual(plain.queue("celery").size().messages, 0)
+
+    def test_each_is_met_with_a_token(self):
+        for name, settings in self.DEMANDS:
+            with self.subTest(name), self.assertNoLogs("raftnet"):
+                self.connect(project.settings["broker_url"], **settings)
+
+    def test_a_setting_that_is_off(self):
+        self.connect(
+            url_of(self.plain), broker_use_ssl=False, broker_transport_options={"ssl": "False"}
+        )
+
+    def test_a_url_that_asks_for_tls_is_refused(self):
+        url = url_of(self.plain)
+        (address,) = self.plain.addresses
+        self.enterContext(mock.patch.dict(os.environ, RAFTNET_SERVERS=address))
+        for demand in (f"raftnet+ssl://{address}", f"{url}?ssl=true", f"{url}/?ssl=true"):
+            with self.subTest(broker=demand), self.assertRaises(exceptions.ImproperlyConfigured):
+                self.connect(demand)
+            with self.subTest(backend=demand), self.assertRaises(exceptions.ImproperlyConfigured):
+                self.connect(url, result_backend=demand)
+        with self.assertRaisesRegex(exceptions.ImproperlyConfigured, "not rediss://; for TLS"):
+            self.connect(f"rediss://{address}", broker_transport="raftnet.celery:Transport")
+
+
+class TokenInEverySetting(unittest.TestCase):
+    def setUp(self):
+        self.url = project.settings["broker_url"]
+        self.secret = token.partition(".")[2]
+
+    def begin(self, **settings):
+        options = {"global_keyprefix": f"{PREFIX}tokens/"}
+        return self.enterContext(Project(self.url, broker_transport_options=options, **settings))
+
+    def test_no_report_log_or_message_shows_it(self):
+        other = self.begin(
+            result_backend=self.url,
+            broker_read_url=self.url,
+            broker_write_url=self.url,
+            QUEUES={"default": [self.url]},
+            accept_content=["json", "pickle"],
+        )
+        result = add.delay(1, 2)
+        echo.apply_async([result], serializer="pickle", ignore_result=True, queue="other")
+        message = client.queue(f"{PREFIX}tokens/other").dequeue()
+        body = base64.b64decode(json.loads(message.data)["body"])
+        other.start_worker("--pool", "solo", "--loglevel", "debug")
+        result.get(LIMIT_S)
+        inspect = other.app.control.inspect(timeout=LIMIT_S, limit=1)
+        reports = [inspect.conf(), inspect.report(), inspect.stats(), other.run("report")]
+        for report in [*reports, other.log(), repr(other.app.connection()), body]:
+            self.assertNotIn(self.secret, str(report))
+            self.assertIn("raftnet://**@127.0.0.1:", str(report))
+
+    def test_a_pickled_backend_takes_the_token_from_the_settings(self):
+        backend = self.begin(result_backend=self.url).app.backend
+        backend.store_result("stored", 3, "SUCCESS")
+        pickled = pickle.dumps(backend)
+        self.assertEqual(pickle.loads(pickled).get_result("stored"), 3)
+        self.begin()  # only its broker has the token
+        self.assertEqual(pickle.loads(pickled).get_result("stored"), 3)
+        with (
+            Project("memory://"),
+            self.assertRaisesRegex(exceptions.ImproperlyConfigured, "set result_backend"),
+        ):
+            pickle.loads(pickled)
 
 
 if __name__ == "__main__":

@@ -146,6 +146,19 @@ class EntryPoint(InstalledCase):
 
         self.each_python(check)
 
+    def test_a_report_hides_the_token_of_a_backend_that_is_not_loaded(self):
+        def check():
+            location = f"127.0.0.1:1,127.0.0.1:2/{'a' * 32}"  # a report does not connect
+            (self.folder / "celeryconfig.py").write_text(
+                f"broker_url = 'memory://'\nresult_backend = 'raftnet://shop.{'7' * 48}@{location}'"
+            )
+            report = self.output("-m", "celery", "report")
+            self.assertNotIn("7" * 32, report)
+            self.assertEqual(report.count(f"raftnet://**@{location}"), 2)
+            self.assertNotIn("raftnet", self.output("-m", "celery", "--help"))
+
+        self.each_python(check)
+
 
 class Workers(InstalledCase):
     def start_worker(self, celery_options, *options):

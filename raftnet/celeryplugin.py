@@ -1,0 +1,53 @@
+"""Hides the token of a `raftnet://` URL in `celery report`, `inspect report` and `inspect conf`.
+
+Celery hides only a password after a colon, and only in some settings. With another broker,
+`celery report` loads neither raftnet's transport nor its backend. So the `celery` command loads this
+module through an entry point, in every program, and it must not load anything else.
+"""
+
+import contextlib
+import re
+from collections.abc import Mapping
+from typing import Any
+
+_SCHEME = re.compile("raftnet://", re.IGNORECASE)
+_TOKEN = re.compile(r"(?<=raftnet://)[^\s/@]+(?=@)", re.IGNORECASE)
+
+
+def _without_tokens(value: Any) -> Any:
+    """Return a setting with ** in place of each token."""
+    if isinstance(value, str):
+        return _TOKEN.sub("**", value)
+    if isinstance(value, Mapping):
+        return {name: _without_tokens(member) for name, member in value.items()}
+    if type(value) in (list, tuple):
+        return type(value)(map(_without_tokens, value))
+    return value
+
+
+def _wrap_filters(utils: Any) -> None:
+    """Extend the functions of celery.app.utils through which every report passes its settings."""
+    sanitizer = "sanitize_url"
+    if not hasattr(utils, sanitizer):  # up to Celery 5.6
+        sanitizer = "maybe_sanitize_url"
+    sanitize_url = getattr(utils, sanitizer)
+    filter_settings = utils.filter_hidden_settings
+
+    def sanitize_any_url(url: Any, *arguments: Any, **options: Any) -> Any:
+        if isinstance(url, str) and _SCHEME.search(url):
+            return _without_tokens(url)  # kombu's parser fails on a list of addresses
+        return sanitize_url(url, *arguments, **options)
+
+    setattr(utils, sanitizer, sanitize_any_url)
+    utils.filter_hidden_settings = lambda settings: _without_tokens(filter_settings(settings))
+
+
+# Tools that import every module also run where Celery is not installed.
+with contextlib.suppress(ImportError):
+    import celery.app.utils
+    import click
+
+    _wrap_filters(celery.app.utils)
+
+    # The entry point's value must be a command. This one does nothing, and is not listed.
+    NO_COMMAND = click.Command("raftnet-none", hidden=True)
