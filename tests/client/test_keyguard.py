@@ -6,6 +6,7 @@ import unittest
 from unittest import mock
 
 from raftnet.client import AsyncClient, Client, NoAnswerError, RefusedError
+from raftnet.tasks import App, report, step
 from raftnet.tasks.testing.memory import MemoryClient
 from raftnet.zatt import DistributedDict
 from tests.sharding.stores import WAIT_S, StoreCase, store_of
@@ -92,6 +93,36 @@ class InMemory(unittest.TestCase):
         self.client.kv["shop/progress/1"] = "mine"
         self.queue.enqueue("m")
         self.assertEqual(self.client.kv.pop("shop/progress/1"), "mine")
+
+
+class OfAnApp(unittest.TestCase):
+    def setUp(self):
+        self.app = App("shop")
+
+        @self.app.task(queue="shop/exports")
+        def export():
+            report(0.5)
+            return step("rows", lambda: 7)
+
+        self.export = export
+
+    def test_the_keys_of_its_queues_are_refused_before_those_exist(self):
+        with self.app.testing() as cluster:
+            for queue in "shop", "shop/exports":
+                with refusal(self, queue):
+                    cluster.client.kv[f"{queue}/progress/1"] = "mine"
+            self.app.client.kv["users/events/12"] = "mine"
+            job = self.export.enqueue()
+            cluster.run()
+            self.assertEqual((job.result(), job.progress().value), (7, 0.5))
+
+    def test_its_own_client_refuses_without_a_request(self):
+        app = App("shop", "127.0.0.1:1")
+        ask = self.enterContext(mock.patch.object(Client, "_ask"))
+        send = self.enterContext(mock.patch.object(Client, "_send"))
+        with refusal(self):
+            app.client.kv["shop/schedules"] = "mine"
+        self.assertEqual(ask.call_count + send.call_count, 0)
 
 
 class OnShards(StoreCase):
