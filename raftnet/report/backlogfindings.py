@@ -46,8 +46,8 @@ def old_facts(queue: OldQueue) -> str:
 
 
 def held_calls(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
-    """Report the queues that are nearly full and contain held calls. If a transaction was rolled
-    back, its held calls remain in the queue and use up room."""
+    """Report the queues that are nearly full and contain held calls. If a producer has not
+    reported a rollback, its held calls remain in the queue and use up room."""
     for queue in now.look.backlogs.crowded:
         select_queue = queue_option(queue.name) or "-q QUEUE"
         # `queue.option` is the option that sets the limit, such as --max-bytes. The message of a

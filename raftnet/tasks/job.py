@@ -1,5 +1,7 @@
 """TaskJob, the handle on an enqueued call, and its JSON form."""
 
+import functools
+import sys
 import weakref
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -93,8 +95,12 @@ class TaskJob[Result]:
 
     def result(self, timeout_s: Time | None = None, **unknown: Never) -> Result:
         """Wait for the job and return its result. Raises JobError if the job failed, is unknown, or
-        is still pending after `timeout_s`."""
+        is still pending after `timeout_s`, and RuntimeError inside the transaction that holds it."""
         _check_wait("result", timeout_s, unknown)
+        if timeout_s != 0 and "django.db" in sys.modules:
+            from raftnet.tasks.integrations import transactions
+
+            transactions.refuse_wait(self.queue, self.id, transactions.open_ones())
         return self._decode_result(self._read_result(self._app.connection.client, timeout_s))
 
     def progress(self) -> JobProgress:
@@ -127,6 +133,11 @@ class TaskJob[Result]:
     async def aresult(self, timeout_s: Time | None = None, **unknown: Never) -> Result:
         """`result` for asyncio."""
         _check_wait("aresult", timeout_s, unknown)
+        if timeout_s != 0 and "django.db" in sys.modules:
+            from raftnet.tasks.integrations import transactions
+
+            refuse_wait = functools.partial(transactions.refuse_wait, self.queue, self.id)
+            await transactions.with_open_ones(refuse_wait, self._app.connection.is_testing)
         data = await self._app.connection.awaited(
             lambda client: self._read_result(client, timeout_s)
         )

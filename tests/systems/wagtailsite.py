@@ -68,8 +68,8 @@ class Session(unittest.TestCase):
         with app.testing() as cluster, self.assertLogs("django.request"):
             with hooks.register_temporarily("after_create_page", lambda *_: 1 / 0):
                 self.assertRaises(ZeroDivisionError, self.create, "lost")
-            held = cluster.client.queue("default").describe().delayed
-            with self.assertLogs("raftnet") as dropped, self.assertNoLogs("django_tasks"):
+            self.assertEqual(cluster.client.queue("default").describe().delayed, 0)
+            with self.assertNoLogs("raftnet"), self.assertNoLogs("django_tasks"):
                 cluster.run("31d")
-            self.assertEqual((len(dropped.output), cluster.done(), cluster.dead()), (held, [], []))
+            self.assertEqual((cluster.done(), cluster.dead()), ([], []))
         self.assertFalse(Page.objects.filter(title="lost").exists())

@@ -7,7 +7,7 @@ import sys
 from raftnet import App, Cancelled, SoftTimeLimit
 
 LIBRARY, DRIVER = os.environ["DATABASE_LIBRARY"].split("+")
-app = App("shop", on_commit=True, defaults={"attempts": 1})
+app = App("shop", defaults={"attempts": 1})
 
 if LIBRARY == "django":
     if DRIVER == "psycopg2":

@@ -6,6 +6,7 @@ import random
 import sys
 import types
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from unittest import mock
 
@@ -13,11 +14,13 @@ import django
 from asgiref.sync import async_to_sync, sync_to_async
 from django import conf, test
 from django.core.exceptions import ImproperlyConfigured
-from django.db import connection, transaction
+from django.db import connection, connections, transaction
 
 from raftnet.client import RaftnetError
-from raftnet.tasks import App, current, step
+from raftnet.tasks import App, TaskError, current, step
 from raftnet.tasks.django import Backend, app, signals, task_backends
+from raftnet.tasks.integrations import transactions
+from tests.sharding.stores import WAIT_S, clusters_of
 from tests.systems.long_frameworks import WORK, ProjectCase
 from tests.tasks import long_django
 from tests.tasks.long_django import setUpModule  # noqa: F401
@@ -77,7 +80,7 @@ class AppTest(unittest.TestCase):
         self.cluster = self.enterContext(owner.testing(eager=True))
 
     def declare(self):
-        owner = App("shop", on_commit=True)
+        owner = App("shop")
         return owner, owner.task(name="double")(lambda value: value * 2)
 
     def later(self, at):
@@ -106,9 +109,43 @@ class AppTest(unittest.TestCase):
         self.assertEqual([call.args for call in self.cluster.queued()], [[4]])
         self.cluster.run("10m")
         self.assertEqual(self.done(), [1, 2, 3, 4])
-        with self.assertLogs("raftnet") as logs:
-            self.cluster.run("31d")
-        self.assertEqual((self.done(), len(logs.output)), ([1, 2, 3, 4], 3))
+        self.assert_nothing_is_left()
+
+    def assert_nothing_is_left(self):
+        client = self.cluster.client
+        self.assertEqual(client.queue("shop").inspect(state="all")[1], [])
+        self.assertEqual([key for key in client.kv if "/held/" in key], [])
+        self.assertEqual(self.cluster.dead(), [])
+
+    def test_savepoints_that_the_program_manages(self):
+        with transaction.atomic():
+            self.task.enqueue(1)
+            savepoint = connection.savepoint()
+            self.task.enqueue(-1)
+            transaction.savepoint_rollback(savepoint)
+            self.task.enqueue(2)
+        self.assertEqual(self.done(), [1, 2])
+        self.assert_nothing_is_left()
+
+    def test_blocks_without_a_savepoint(self):
+        with transaction.atomic(savepoint=False):
+            self.task.enqueue(1)
+            self.assertEqual(self.done(), [])
+        self.assertEqual(self.done(), [1])
+        with rolled_back(savepoint=False):
+            self.task.enqueue(-1)
+        self.assertEqual(connection.needs_rollback, isinstance(self, test.TestCase))
+        self.assert_nothing_is_left()
+
+    def test_waiting_inside_the_transaction_raises(self):
+        with transaction.atomic():
+            job = self.task.enqueue(4)
+            for wait in self.waits(job):
+                self.assertRaisesRegex(RuntimeError, "after the transaction", wait)
+        self.assertEqual({wait() for wait in self.waits(job)}, {8})
+
+    def waits(self, job):
+        return [job.result, self.task.job(job.id).result, async_to_sync(job.aresult)]
 
     def test_a_delayed_call_is_not_delivered_before_its_time(self):
         with transaction.atomic():
@@ -126,11 +163,24 @@ class AppTest(unittest.TestCase):
 
 class BackendTest(AppTest):
     def declare(self):
-        self.enterContext(with_options(ON_COMMIT=True))
         return app, long_django.tasks.double
 
     def later(self, at):
         return self.task.using(run_after=at)
+
+    def waits(self, result):
+        def poll():
+            for _ in range(10):
+                result.refresh()
+            return result.return_value
+
+        return [poll]
+
+    def test_a_look_at_the_status_is_no_wait(self):
+        with transaction.atomic():
+            result = self.task.enqueue(4)
+            result.refresh()
+            self.assertEqual(self.task.get_result(result.id).status, "READY")
 
 
 class AppInTestCase(AppTest, test.TestCase):
@@ -175,7 +225,7 @@ class OrderTest(unittest.TestCase):
         def write():
             connection.cursor().execute("INSERT INTO ledger VALUES (1)")
 
-        owner = App("shop", on_commit=True)
+        owner = App("shop")
 
         @owner.task
         def book(seed: int) -> None:
@@ -200,14 +250,147 @@ class OrderTest(unittest.TestCase):
                 sent.clear()
 
 
+class OutcomeTest(unittest.TestCase):
+    """Transactions that end in unusual ways. long_requests.py has those of PostgreSQL."""
+
+    def setUp(self):
+        self.app = App("shop")
+        self.task = self.app.task(name="a")(lambda value: None)
+        self.cluster = self.enterContext(self.app.testing())
+
+    def outcome(self):
+        """Return the arguments of the calls that have run, and of the dead letters."""
+        with mock.patch("raftnet.tasks.delivery.uncommitted.warn"):
+            self.cluster.run("1h", raises=False)
+        done, dead = self.cluster.done(), self.cluster.dead()
+        return [call.args[0] for call in done], [call.args[0] for call in dead]
+
+    def test_an_interrupted_commit_stays_in_doubt(self):
+        with (
+            mock.patch.object(connection, "_commit", side_effect=KeyboardInterrupt),
+            self.assertRaises(KeyboardInterrupt),
+            transaction.atomic(),
+        ):
+            self.task.enqueue(1)
+        with transaction.atomic():
+            self.task.enqueue(2)
+        with rolled_back():
+            self.task.enqueue(3)
+        self.assertEqual(self.outcome(), ([2], [1]))
+
+    def test_closing_the_connection_rolls_back(self):
+        with transaction.atomic():
+            self.task.enqueue(1)
+            connection.close()
+            self.task.enqueue(2)
+        with transaction.atomic():
+            self.task.enqueue(3)
+        self.assertEqual(self.outcome(), ([3], []))
+
+    def test_a_forked_child_decides_nothing(self):
+        with transaction.atomic():
+            job = self.task.enqueue(1)
+            with mock.patch("os.getpid", return_value=0):
+                connection.close()
+        self.assertEqual(job.state(), "pending")
+
+    def test_a_step_whose_enqueue_is_rolled_back_fails_its_job(self):
+        @self.app.task
+        def book(value: int) -> None:
+            with rolled_back():
+                step("mail", self.task.enqueue, 2)
+
+        book.enqueue(1)
+        self.assertRaisesRegex(TaskError, "'mail' is stored", self.cluster.run)
+        self.assertEqual(self.outcome(), ([], [1]))
+
+
+class RealClusterInTestCase(test.TestCase):
+    """A TestCase without `app.testing()`. No worker runs."""
+
+    def test_nothing_waits_for_the_transaction_of_the_test(self):
+        (cluster,) = self.enterContext(clusters_of(1))
+        owner = App("shop", cluster.endpoint, WAIT_S)
+        self.addCleanup(owner.client.close)
+        task = owner.task(name="a")(lambda: None)
+        queue = owner.client.queue("shop")
+        with self.captureOnCommitCallbacks(execute=True) as callbacks:
+            task.using(dedup="a").enqueue()
+            with rolled_back():
+                task.enqueue()
+            with transaction.atomic():
+                task.enqueue()
+                self.assertEqual(queue.describe().ready, 1)
+        description = queue.describe()
+        self.assertEqual((description.ready, description.delayed, callbacks), (2, 0, []))
+
+
+class AsyncTest(unittest.TestCase):
+    """An async enqueue finds its transaction, which is in another thread."""
+
+    def setUp(self):
+        (cluster,) = self.enterContext(clusters_of(1))
+        owner = App("shop", cluster.endpoint, WAIT_S)
+        self.addCleanup(owner.client.close)
+        self.task = owner.task(name="a")(lambda: None)
+        self.queue = owner.client.queue("shop")
+
+    def assert_counts(self, ready, held):
+        description = self.queue.describe()
+        self.assertEqual((description.ready, description.delayed), (ready, held))
+
+    def enqueue_in_new_loop(self):
+        asyncio.run(self.task.aenqueue())
+
+    def test_outside_a_transaction_it_uses_no_thread(self):
+        connection.ensure_connection()
+        with mock.patch.object(transactions, "in_database_thread", self.fail):
+            self.enqueue_in_new_loop()
+            async_to_sync(self.task.aenqueue)()
+        self.assert_counts(2, 0)
+
+    def test_a_transaction_that_a_coroutine_has_begun(self):
+        async def check_out():
+            block = transaction.atomic()
+            await sync_to_async(block.__enter__)()
+            await self.task.aenqueue()
+            self.assert_counts(0, 1)
+            await sync_to_async(block.__exit__)(None, None, None)
+            await sync_to_async(connections.close_all)()
+
+        asyncio.run(check_out())
+        self.assert_counts(1, 0)
+
+    def test_a_loop_that_runs_inside_the_transaction(self):
+        def view():
+            with transaction.atomic():
+                self.enqueue_in_new_loop()
+                self.assert_counts(0, 1)
+            connection.close()
+
+        asyncio.run(sync_to_async(view)())
+        self.assert_counts(1, 0)
+
+    def test_the_transaction_of_another_thread_holds_nothing(self):
+        with rolled_back(), ThreadPoolExecutor() as threads:
+            threads.submit(self.enqueue_in_new_loop).result(WAIT_S)
+            below_view = sync_to_async(self.enqueue_in_new_loop)
+            threads.submit(asyncio.run, below_view()).result(WAIT_S)
+        self.assert_counts(2, 0)
+
+
 class OptionsTest(unittest.TestCase):
-    def test_by_default_nothing_is_held(self):
-        with app.testing() as cluster, rolled_back():
+    def test_holding_can_be_turned_off(self):
+        task = (owner := App(on_commit=False)).task(name="a")(lambda: None)
+        with owner.testing() as cluster, rolled_back():
+            task.enqueue()
+            self.assertEqual(len(cluster.queued()), 1)
+        with with_options(ON_COMMIT=False), app.testing() as cluster, rolled_back():
             long_django.tasks.double.enqueue(1)
             self.assertEqual(len(cluster.queued()), 1)
 
     def test_a_held_call_refuses_unique_and_dedup(self):
-        task = (owner := App(on_commit=True)).task(name="a")(lambda: None)
+        task = (owner := App()).task(name="a")(lambda: None)
         for option in ("unique", "dedup"):
             with owner.testing() as cluster:
                 with transaction.atomic():
@@ -278,6 +461,17 @@ class ProjectTest(ProjectCase):
             ]
             self.python(*WORK, "jobs:app", "--burst", "--processes=1", "--concurrency", concurrency)
             self.assertEqual([job.result(0) for job in jobs], [None] * 6)
+
+    def test_a_first_async_enqueue_finds_an_older_connection(self):
+        self.write("jobs.py", CONNECTIONS)
+        program = (
+            "from asgiref.sync import async_to_sync; from jobs import *\n"
+            "with transaction.atomic():\n"
+            "    async_to_sync(plain.aenqueue)()\n"
+            "    print(app.client.queue('shop').describe().delayed)\n"
+            "    transaction.set_rollback(True)"
+        )
+        self.assertEqual(self.python("-c", program).stdout, "1\n")
 
     def test_no_job_inherits_an_open_transaction(self):
         self.write("jobs.py", CONNECTIONS)

@@ -13,14 +13,13 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from django.conf import settings
-from django.db import connections
-
+from raftnet.tasks.integrations import outcomes
 from raftnet.tasks.integrations.commithooks import (
     StepCallback,
     add_in_order,
     callback_of,
 )
+from raftnet.tasks.integrations.databases import used_connections
 from raftnet.tasks.workflows.checkpoints import Checkpoints, Leaving
 
 _WRITING_SQL = re.compile(
@@ -62,12 +61,19 @@ class Commits:
                 written_connections.add(context["connection"])
             return result
 
+        enqueue_counts = {
+            connection: outcomes.enqueue_count(connection)
+            for connection in used_connections()
+            if connection.in_atomic_block
+        }
         with contextlib.ExitStack() as stack:
-            if settings.configured:
-                for connection in connections.all(initialized_only=True):
-                    if connection.in_atomic_block:
-                        stack.enter_context(connection.execute_wrapper(note_write))
+            for connection in enqueue_counts:
+                stack.enter_context(connection.execute_wrapper(note_write))
             yield written_connections
+        # A rollback removes held calls too, so they count as writes.
+        for connection, earlier_count in enqueue_counts.items():
+            if outcomes.enqueue_count(connection) > earlier_count:
+                written_connections.add(connection)
         for connection in written_connections:
             self._wait_for_commit(entry, connection)
 
