@@ -190,7 +190,7 @@ class ManualTest(ProjectCase):
 
     def test_the_tests_pass_without_a_cluster(self):
         ended = self.python("-m", "pytest", "-q", RAFTNET_SERVERS="not an address")
-        self.assertIn("6 passed", ended.stdout)
+        self.assertIn("8 passed", ended.stdout)
 
     def test_the_shop_on_real_nodes(self):
         mail = socketserver.TCPServer((HOST, 0), MailServer)
