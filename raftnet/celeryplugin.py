@@ -1,8 +1,8 @@
 """Hides the token of a `raftnet://` URL in `celery report`, `inspect report` and `inspect conf`.
 
 Celery hides only a password after a colon, and only in some settings. With another broker,
-`celery report` loads neither raftnet's transport nor its backend. So the `celery` command loads this
-module through an entry point, in every program, and it must not load anything else.
+`celery report` loads neither raftnet's transport nor its backend. So the `celery` command loads
+this module through an entry point, in every program, and it must not load anything else.
 """
 
 import contextlib

@@ -149,7 +149,7 @@ class Channel(virtual.Channel):
         elif "task" in message["headers"] and self.typeof(exchange).type != "fanout":
             raise OperationalError(
                 f"raftnet cannot route a task: no queue is bound to the exchange {exchange!r} with "
-                f"the routing key {routing_key!r}; name a queue, or start a worker that declares one"
+                f"the routing key {routing_key!r}; correct the route, or declare its queue"
             )
 
     # --- consuming
