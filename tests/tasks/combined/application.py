@@ -1,6 +1,7 @@
 """The Django project with the tasks of the plan that the environment names."""
 
 import asyncio
+import itertools
 import json
 import os
 import time
@@ -10,7 +11,7 @@ import django
 from django.conf import settings
 
 from raftnet import Cancelled, Retry
-from raftnet.tasks import asleep, astep, current, sleep, step, then
+from raftnet.tasks import agather, asleep, astep, current, gather, report, sleep, step, then
 from tests.tasks.combined import plans, world
 from tests.tasks.generated import durable
 
@@ -30,7 +31,7 @@ def _backend(queue, options):
     return {
         "BACKEND": "raftnet.tasks.django.Backend",
         "QUEUES": [queue],
-        "OPTIONS": options | {"ON_COMMIT": True},
+        "OPTIONS": options,
     }
 
 
@@ -54,6 +55,13 @@ _generated = durable.Tasks(app, world)
 @app.task(queue="shop", attempts=1)
 def follow_up(path):
     world.record("effect", name=path, headers=current().headers)
+
+
+@app.task(queue="shop/parts")
+def child(path):
+    world.record("effect", name=path, headers=current().headers)
+    report(path)
+    return path
 
 
 @app.task(queue="shop")
@@ -140,17 +148,24 @@ class Script:
 
     async def effect(self, name, action):
         world.record("effect", name=name, headers=current().headers)
+        if action.reports == "always":
+            report(name)
         if action.has_gate:
             await _pass_gate(self.is_async)
         label = name.replace("/", " ")
         for number, kind in enumerate(action.requests):
             if world.is_unlucky(f"{label} request {number}", 1):
-                world.record("retry", name=name)
+                self._before_raising("retry", name, action)
                 _raise_retry(kind)
         if world.is_unlucky(label, action.failures):
-            world.record("failure", name=name)
+            self._before_raising("failure", name, action)
             raise OSError("flaky")
         return name
+
+    def _before_raising(self, event, name, action):
+        world.record(event, name=name)
+        if action.reports == "before it raises":
+            report(name)
 
     async def thread(self, name, action):
         with ThreadPoolExecutor(1) as threads:
@@ -180,6 +195,25 @@ class Script:
             await asleep(name, 0.1)
         else:
             sleep(name, 0.1)
+
+    async def reordered_gather(self, name, _):
+        paths = world.shuffled([f"{name}{world.CHILD}{number}" for number in range(3)])
+        await self._gather(name, paths)
+
+    async def changed_gather(self, name, _):
+        """Replace one call in the runs that start after the first child."""
+        first = f"{name}{world.CHILD}0"
+        has_changed = f'"path": "{first}"' in world.file("journal").read_text()
+        await self._gather(name, [first, f"{name}{world.CHILD}{2 if has_changed else 1}"])
+        if not has_changed:  # the children were so fast that the job has not waited
+            for number in itertools.count():
+                await self.sleep(f"{name} {number}", None)
+
+    async def _gather(self, name, paths):
+        calls = [child.bind(path) for path in paths]
+        results = await agather(name, calls) if self.is_async else gather(name, calls)
+        if results != paths:
+            world.record("wrong results", results=results)
 
     async def then(self, name, _):
         then(follow_up.bind(name))

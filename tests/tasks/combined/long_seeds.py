@@ -48,7 +48,7 @@ def _check_plan(seed, arguments, release):
                 facts.append(verdict.Facts(run))
         if problems := list(verdict.problems(*facts)):
             problems.append(f"the logs are in {[cluster.keep() for cluster in clusters]}")
-    return len(run.ids), problems
+    return len({call for calls in run.calls.values() for call in calls}), problems
 
 
 def _check_options_of_django():

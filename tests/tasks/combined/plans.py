@@ -4,6 +4,7 @@ The tables have the values of each option. A drawn limit is never reached, becau
 nothing then. SHORT_TTL_S is the exception: it ends while its job runs.
 """
 
+import itertools
 import random
 from typing import NamedTuple
 
@@ -12,6 +13,16 @@ TIMEOUT_S = 5  # of the pools; an outage lasts longer
 RETRY_KINDS = ("with a delay", "without a delay", "from an error")
 DJANGO_CALLERS = ("manager", "post_save")  # functions of callers.py
 DISTURBANCES = ("deploy", "older code", "cancel", "outage")
+REPORTS = ("never", "always", "before it raises")
+# Each round has some further series with these themes, which take turns.
+THEMES = (
+    "shared dedup ids",
+    "changing unique calls",
+    "reordered gather",
+    "changed gather",
+    "enqueue before a wait",
+    "enqueue after a wait",
+)
 
 POOL = {
     "concurrency": [4, 30, 30],
@@ -82,7 +93,7 @@ NOT_DRAWN = {
     "call": {"queue": "each call uses its task's queue"},
     "django": {
         "modules": "it only allows imports",
-        "on_commit": "it is always on, and the calls differ in their transactions",
+        "on_commit": "it is on by default, and the calls differ in their transactions",
         "timeout": "workers use the timeout of their pool",
     },
 }
@@ -99,6 +110,7 @@ class Action(NamedTuple):
     has_gate: bool  # a disturbance can happen in the middle of it
     requests: tuple[str, ...] = ()  # of RETRY_KINDS; each is raised once, before the failures
     caller: str = "task"  # or one of DJANGO_CALLERS, which then calls the method
+    reports: str = "never"  # of REPORTS
 
 
 class Series(NamedTuple):
@@ -114,7 +126,13 @@ class Series(NamedTuple):
     actions: list[Action]
     paths: list[str]  # each is the argument of one call
     transaction: str  # "none", "one for each" or "one for all"
-    has_rollback: bool  # a further call is rolled back, and an operator promotes it
+    has_rollback: bool  # a further call is rolled back, with "one for all" to a savepoint
+    theme: str | None = None  # of THEMES
+
+    @property
+    def is_refused(self):
+        """Whether its task breaks a rule of workflows, so that each job becomes a dead letter."""
+        return self.theme in ("changed gather", "enqueue before a wait")
 
     @property
     def may_expire(self):
@@ -149,7 +167,49 @@ def draw(seed, round_count, series_per_round):
     for round in rounds:
         for series in round.series:
             series.actions[:] = [_varied(chance, series, action) for action in series.actions]
+    _add_themes(chance, rounds, count=max(series_per_round // 4, 1))
+    for round in rounds:
+        for series in round.series:
+            series.actions[:] = [
+                action._replace(reports=chance.choice(REPORTS)) for action in series.actions
+            ]
     return rounds
+
+
+def _add_themes(chance, rounds, count):
+    """Add the series of `count` themes to each round."""
+    themes = itertools.cycle(chance.sample(THEMES, len(THEMES)))
+    for number, round in enumerate(rounds):
+        for theme in itertools.islice(themes, count):
+            queue = chance.choice(list(round.queues))
+            for _ in range(2 if theme == "shared dedup ids" else 1):
+                name = f"task_{number}_{len(round.series)}"
+                round.series.append(_themed_series(chance, name, queue, theme))
+
+
+def _themed_series(chance, name, queue, theme):
+    option = {"shared dedup ids": "dedup", "changing unique calls": "unique"}.get(theme)
+    while True:
+        series = _series(chance, name, queue)._replace(theme=theme)
+        has_option = option is None or option in series.call_options
+        if has_option and not series.may_expire and series.actions[0].verb != "generated":
+            break
+    if theme == "shared dedup ids":
+        return series
+
+    def actions(*verbs):
+        return [Action(verb, 0, chance.random() < 0.6) for verb in verbs]
+
+    if theme == "changing unique calls":
+        paths = [f"{name}.{call}" for call in (0, 1, 0, chance.randint(0, 2))]
+        return series._replace(actions=actions("effect"), paths=paths)
+    verbs = {
+        "reordered gather": ["reordered_gather", "step"],
+        "changed gather": ["changed_gather"],
+        "enqueue before a wait": ["enqueue", chance.choice(["sleep", "reordered_gather"])],
+        "enqueue after a wait": [chance.choice(["sleep", "reordered_gather"]), "enqueue"],
+    }[theme]
+    return series._replace(actions=actions(*verbs))
 
 
 def _options(chance, table, share=0.4):

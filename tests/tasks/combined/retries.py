@@ -17,6 +17,8 @@ class Retries:
         self._limit = self._options.get("retries")
         if self._limit is None and series.is_django and "attempts" not in self._options:
             self._limit = 0
+        self._is_refused = series.is_refused
+        self._versions = {line["version"] for line in journal if line["path"] == path}
         self._lines = [
             line
             for line in journal
@@ -25,20 +27,23 @@ class Retries:
 
     @property
     def has_met_release(self):
-        """Whether a Retry was raised in a pool of a release, where it uses one of `retries`."""
-        return any(line["event"] == "retry" and line["version"] != VERSION for line in self._lines)
+        """Whether the task breaks a rule of workflows, but has run in a pool that allows that."""
+        return self._is_refused and self._versions != {VERSION}
 
     def problems(self, is_dead, log):
         """Yield the broken rules. `log` has the pools' lines about its retries, by attempt."""
+        if self._is_refused:
+            if not (is_dead or self.has_met_release):
+                yield "it has broken a rule of workflows, but is not a dead letter"
+            return
         must_die = False
         used = Counter()  # by action, because each stored step starts the count again
         for count, line in enumerate(self._lines, 1):
             if must_die:
                 yield f"it ran again after its last retry, in attempt {line['attempt']}"
-            if line["event"] == "failure" or line["version"] != VERSION:
-                used[line["name"]] += 1
             must_die = count == self._options.get("attempts")
             if line["event"] == "failure":
+                used[line["name"]] += 1
                 must_die = must_die or self._is_final(used[line["name"]])
                 if not must_die and line["attempt"] in log:
                     yield from self._check_backoff(line, used[line["name"]], log[line["attempt"]])
@@ -52,8 +57,6 @@ class Retries:
         return self._limit is not None and failures > self._limit
 
     def _check_backoff(self, line, failures, logged):
-        if line["version"] != VERSION:
-            return
         if "backoff" in self._options:
             first = self._options["backoff"]
         elif self._limit and "backoff_max" not in self._options:

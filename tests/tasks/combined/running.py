@@ -65,15 +65,16 @@ class Pool(Worker):
 
 
 class Run:
-    """`ids` has the job of each call, and `journal` the lines that the jobs have recorded.
+    """`calls` has the path and the job's id of each call, by the name of its series. `ids` has the
+    last job of each path, and `journal` the lines that the jobs have recorded.
 
     If `release` is the folder of a release, one of its pools works beside those of each round."""
 
     def __init__(self, cluster, servers, is_disturbed, release=None):
-        self._release = release
+        self.release = release
         self.client = application.app.client
-        self.ids, self.journal, self.pools = {}, [], []
-        self._cluster, self._servers, self._is_disturbed = cluster, servers, is_disturbed
+        self.calls, self.ids, self.journal, self.pools = {}, {}, [], []
+        self._cluster, self._servers, self.is_disturbed = cluster, servers, is_disturbed
         self._cleanups = contextlib.ExitStack()
         self._started = set()  # paths
         self._unread = b""
@@ -87,9 +88,9 @@ class Run:
     def _run_round(self, round):
         for name, settings in round.queues.items():
             self.client.queue(name).configure(**settings)
-        if self._release:
-            released_pool = self._start_pool(round, checkout=self._release)
-        if self._is_disturbed:
+        if self.release:
+            released_pool = self._start_pool(round, checkout=self.release)
+        if self.is_disturbed:
             world.file("gate").touch()
             {
                 "deploy": self._deploy,
@@ -102,11 +103,11 @@ class Run:
             self._call_all(round)
         wait_until(lambda: self._is_over(round), WAIT_S, f"the jobs of {list(round.queues)} end")
         # No cancel interrupts a job in a thread, or below Django's code in a release.
-        if self._is_disturbed and "concurrency" not in round.pool and not self._release:
+        if self.is_disturbed and "concurrency" not in round.pool and not self.release:
             for caller in plans.DJANGO_CALLERS:
                 self._stop(self._start_neighbour(application.django_neighbour, caller))
         self.pools[-1].terminate()
-        if self._release:
+        if self.release:
             released_pool.terminate()
         for pool in self.pools:
             pool.await_exit()
@@ -122,7 +123,9 @@ class Run:
 
     def _call_all(self, round):
         for series in round.series:
-            self.ids |= calling.call_all(series, uses_transactions=self._is_disturbed)
+            calls = calling.call_all(series, uses_transactions=self.is_disturbed)
+            self.calls[series.name] = calls
+            self.ids.update(calls)
 
     # --- the disturbances
 

@@ -17,6 +17,7 @@ from raftnet.tasks.steps import running
 from tests.tasks.generated import programs, reference
 
 PLAN, FOLDER, OLDER_CODE = "COMBINED_PLAN", "COMBINED_FOLDER", "COMBINED_OLDER_CODE"
+CHILD = " child "  # is in the path of each child of a drawn action
 wait_scale = 0.0002
 # The reference knows no limit on retries, and a shortcut needs memory that all workers share.
 _FEATURES = programs.FEATURES - {"flaky", "shortcuts"}
