@@ -99,9 +99,10 @@ class KeysTest(unittest.TestCase):
     def test_an_answer_that_was_lost(self) -> None:
         lock = self.client.lock("twice")
         hold = lock._new_claim()
-        self.assertTrue(self.client._perform(hold.take()))
+        state = self.client._client_state
+        self.assertTrue(self.client._perform(hold.take(state)))
         number = hold.number
-        self.assertTrue(self.client._perform(hold.take()), "the same owner asks again")
+        self.assertTrue(self.client._perform(hold.take(state)), "the same owner asks again")
         self.assertEqual(hold.number, number)
         self.client._perform(hold.release())
 
