@@ -15,6 +15,7 @@ from celery import current_app
 
 from raftnet.celery.envelope import Envelope
 from raftnet.client import LeasedMessage
+from raftnet.client.values.receipts import sent_in_cluster_ms
 
 _SENT = "raftnet_sent"  # a property with the fields of a SendTime
 _SUCCESSORS = "raftnet_successors"  # a property that is never stored; see `note_successors`
@@ -51,7 +52,7 @@ def note_arrival(message: Envelope, leased: LeasedMessage) -> None:
         properties[_SENT] = [0.0]  # from 0.4.0, or from a client in another language
     match properties.get(_SENT):
         case [wall_s]:
-            properties[_SENT] = [wall_s, leased.sent_cluster_ms]
+            properties[_SENT] = [wall_s, sent_in_cluster_ms(leased)]
 
 
 def of(message: Any) -> SendTime:
