@@ -50,6 +50,7 @@ async def awaited():
 @app.task
 def careless():
     has_inherited = connection.in_atomic_block or connection.cursor().connection.in_transaction
+    assert not has_inherited
     for _ in range(2):
         transaction.atomic().__enter__()
     return has_inherited
@@ -480,7 +481,9 @@ class ProjectTest(ProjectCase):
             for name in ("careless", "careless_async") * 2
         ]
         ended = self.python(*WORK, "jobs:app", "--burst", "--processes=1")
-        self.assertEqual([job.result(0) for job in jobs], [False] * 4)
+        for plain_job in jobs[::2]:
+            self.assertIn(b"has left a transaction", plain_job.outcome().data)
+        self.assertEqual([job.result(0) for job in jobs[1::2]], [False] * 2)
         self.assertIn("so it is rolled back", ended.stderr)
 
     @unittest.skipIf(django.VERSION >= (6,), "Django 6 needs no django-tasks")
