@@ -95,7 +95,7 @@ class TaskJob[Result]:
 
     def result(self, timeout_s: Time | None = None, **unknown: Never) -> Result:
         """Wait for the job and return its result. Raises JobError if the job failed, is unknown, or
-        is still pending after `timeout_s`, and RuntimeError inside the transaction that holds it."""
+        is still pending after `timeout_s`, and RuntimeError in the transaction that holds it."""
         _check_wait("result", timeout_s, unknown)
         if timeout_s != 0 and "django.db" in sys.modules:
             from raftnet.tasks.integrations import transactions
