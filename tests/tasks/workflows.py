@@ -184,11 +184,13 @@ def watches(log: str, fate: str) -> str:
 
 
 @app.task
-def shrinking(log: str) -> list[str]:
+def shrinking(log: str) -> None:
     """Its list of calls is empty in later runs."""
     is_first = app.client.kv_get(f"{log}/on") is None
     app.client.kv_put(f"{log}/on", "")
-    return list(map(repr, gather("left", [square.bind(3)] * is_first)))
+    gather("left", [square.bind(3)] * is_first)
+    if is_first:  # the child was so fast that the job did not have to wait
+        raise Retry(0)
 
 
 @app.task
