@@ -66,6 +66,8 @@ def modules_of(page: str) -> list[str]:
         inherited = [*imports, *([] if "client" in names else ["client = Client()"])]
         if re.match(r"# \w+/", block.text):  # a file of a project has all its imports
             inherited = []
+        elif name := re.match(r"# (\w+)\.py", block.text):  # a file does not import itself
+            inherited = [each for each in inherited if not each.startswith(f"from {name[1]} ")]
         found.append("; ".join(inherited) + "\n" * (block.line - 1) + block.text)
         imports += [
             ast.unparse(each)
