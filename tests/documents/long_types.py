@@ -4,8 +4,8 @@
 
 Each example becomes a module in which its lines keep their numbers, so errors name the page and the
 line. An example inherits `client`, and the imports of the examples before it on its page.
-One that begins with a file name can be imported by the others, and `# NAME.py, continued` is
-appended to that file. `typed_*.py` are checked too.
+One that begins with a file name inherits nothing, and can be imported by the others.
+`# NAME.py, continued` is appended to that file. `typed_*.py` are checked too.
 """
 
 import ast
@@ -64,10 +64,8 @@ def modules_of(page: str) -> list[str]:
             if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)
         }
         inherited = [*imports, *([] if "client" in names else ["client = Client()"])]
-        if re.match(r"# \w+/", block.text):  # a file of a project has all its imports
+        if re.match(r"# \w+(/|\.py)", block.text):  # a file has all its imports
             inherited = []
-        elif name := re.match(r"# (\w+)\.py", block.text):  # a file does not import itself
-            inherited = [each for each in inherited if not each.startswith(f"from {name[1]} ")]
         found.append("; ".join(inherited) + "\n" * (block.line - 1) + block.text)
         imports += [
             ast.unparse(each)
