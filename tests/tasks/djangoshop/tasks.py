@@ -144,6 +144,13 @@ async def pay_and_mail(context):
 
 
 @task
+def mail_and_nap(is_held):
+    with transaction.atomic() if is_held else contextlib.nullcontext():
+        echo.enqueue()
+    sleep("nap", 1)
+
+
+@task
 def delegate():
     result = step("ask", double.enqueue, 4)
     sleep("nap", 0.01)
