@@ -147,6 +147,7 @@ class Facts:
                 attempt["attempt"]: attempt
                 for attempt in self._attempts
                 if attempt["id"] == self._run.ids[path] and attempt["outcome"] == "retry"
+                if "flaky" in attempt["reason"]  # a failed start has the same attempt number
             }
             is_dead = bool(self.by_path[path]["dead letter"])
             self.problems += [
