@@ -1,4 +1,4 @@
-"""Hides the token of a `raftnet://` URL in `celery report`, `inspect report` and `inspect conf`.
+"""Hides the token of a `raftnet://` URL in `celery report`, `inspect` and `graph workers`.
 
 Celery hides only a password after a colon, and only in some settings. With another broker,
 `celery report` loads neither raftnet's transport nor its backend. So the `celery` command loads
@@ -42,12 +42,24 @@ def _wrap_filters(utils: Any) -> None:
     utils.filter_hidden_settings = lambda settings: _without_tokens(filter_settings(settings))
 
 
+def _wrap_graphs(formatter_class: Any) -> None:
+    """Extend the method through which `celery graph` passes each label."""
+    format_line = formatter_class.FMT
+
+    def format_without_tokens(formatter: Any, *arguments: Any, **fields: Any) -> Any:
+        return format_line(formatter, *_without_tokens(arguments), **fields)
+
+    formatter_class.FMT = format_without_tokens
+
+
 # Tools that import every module also run where Celery is not installed.
 with contextlib.suppress(ImportError):
     import celery.app.utils
+    import celery.utils.graph
     import click
 
     _wrap_filters(celery.app.utils)
+    _wrap_graphs(celery.utils.graph.GraphFormatter)
 
     # The entry point's value must be a command. This one does nothing, and is not listed.
     NO_COMMAND = click.Command("raftnet-none", hidden=True)

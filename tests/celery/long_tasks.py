@@ -442,6 +442,7 @@ class TokenInEverySetting(unittest.TestCase):
         result.get(LIMIT_S)
         inspect = other.app.control.inspect(timeout=LIMIT_S, limit=1)
         reports = [inspect.conf(), inspect.report(), inspect.stats(), other.run("report")]
+        reports.append(other.run("graph", "workers", "nodes:a", "threads:0"))
         for report in [*reports, other.log(), repr(other.app.connection()), body]:
             self.assertNotIn(self.secret, str(report))
             self.assertIn("raftnet://**@127.0.0.1:", str(report))
