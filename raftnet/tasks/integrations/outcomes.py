@@ -12,8 +12,8 @@ from django.db import DatabaseError, Error
 
 from raftnet.client.core.process import this_process
 from raftnet.tasks.delivery.oncommit import Held
+from raftnet.tasks.integrations.atomicblocks import has_only_test_blocks, is_test_block
 from raftnet.tasks.integrations.commithooks import HeldCallback, add_in_order
-from raftnet.tasks.integrations.testblocks import has_only_test_blocks, is_test_block
 
 _WATCHER = "_raftnet_watcher"  # the attribute of a connection that holds its _Watcher
 _WATCHED_METHODS = (
