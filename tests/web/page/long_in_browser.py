@@ -272,8 +272,12 @@ class PageTest(unittest.TestCase):
             self.assertFalse(page.run("document.hidden"), "a hidden page asks nothing")
             page.wait("!document.body.innerText.includes('Loading')")
         after = client.leader_status()
+        _, entries = self.whole.ask(f"log?from={before.last_index}")
+        self.assertEqual(entries[0]["index"], before.last_index)
+        # While a lease runs, the leader saves its time now and then.
+        written = [entry for entry in entries[1:] if entry["command"] != "time"]
         # Each new leader appends one entry.
-        self.assertLessEqual(after.last_index - before.last_index, after.term - before.term)
+        self.assertLessEqual(len(written), after.term - before.term, written)
         timelimits.at_most("dashboard: elections while it is open", after.term - before.term, 0)
 
     def test_many_tabs(self):
