@@ -1,9 +1,8 @@
 """A Django site on two PostgreSQL databases, whose requests end in every way (long_requests.py).
 
-`main` sends it requests, and prints `NUMBER FATE` for each when that has ended. A
-process that is killed during a request is replaced.
-
-Its arguments are a seed, the number of requests, and the process id of the only node.
+`main` sends it requests, and prints `NUMBER FATE` for each when that has ended. A process that is
+killed during a request is replaced. The program's arguments are a seed, the number of requests, and
+the process id of the only node.
 """
 
 import contextlib
