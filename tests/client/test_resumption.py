@@ -29,7 +29,7 @@ class ResumptionTest(unittest.TestCase):
 
     def unknown(self, *words, given: bytes = b"", how: int = fakenode.SILENT_AFTER) -> str:
         """The token of a command whose outcome stays unknown."""
-        reads = 3 if "--to" in words else 0     # a redrive first looks for workflows
+        reads = 4 if "--to" in words else 0     # a redrive first looks for workflows
         self.leader.script += [None] * reads + [how]
         status, _, err = self.run_words("--timeout", "0.2", *words, given=given)
         self.leader.script.clear()
