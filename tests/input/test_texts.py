@@ -106,7 +106,7 @@ class JsonTest(unittest.TestCase):
             ('["C:\\data"]', r"write a backslash as \\\\"),
             ("[True]", "true"),
             ("[1", "Expecting"),
-            ("[" * 100_000, "invalid JSON"),
+            ("[" * 100_000, "nested more than 1,000 levels"),
         ):
             with self.subTest(text[:9]), self.assertRaisesRegex(MalformedError, words):
                 read_json(text.encode())
