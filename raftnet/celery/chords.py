@@ -17,6 +17,7 @@ import math
 import random
 import time
 from collections.abc import Iterator, Sequence
+from itertools import batched
 from typing import Any, NamedTuple
 
 from raftnet.client import Client, StateRefusedError, Status
@@ -128,8 +129,7 @@ class Chord:
         deletes = [{"delete": key} for key in self._partial_counts]
         self._write_state(_State(is_done=True, run=self._state.run), deletes)
         keys = [key for key, _version, _value in self._client.kv_list(self._run_prefix())]
-        for start in range(0, len(keys), _DELETES_PER_REQUEST):
-            batch = keys[start : start + _DELETES_PER_REQUEST]
+        for batch in batched(keys, _DELETES_PER_REQUEST):
             self._client.execute([{"delete": key} for key in batch])
 
     def _try_to_count(

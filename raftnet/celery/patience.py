@@ -17,11 +17,8 @@ class _AnnouncingGet:
 
     def get(self, timeout: float | None = None, *arguments: Any, **options: Any) -> Any:
         """Wait until the task is ready, and return its result. See celery.result.AsyncResult."""
-        token = _deadline.set(deadline_after(timeout))
-        try:
+        with _deadline.set(deadline_after(timeout)):
             return super().get(timeout, *arguments, **options)  # type: ignore[misc]
-        finally:
-            _deadline.reset(token)
 
     wait = get
 

@@ -36,8 +36,5 @@ def outgoing() -> dict[str, str]:
 def incoming(body: dict[str, Any]) -> Iterator[dict[str, str]]:
     """Yield the trace context of a message's body. Inside the block, `outgoing` passes it on."""
     fields = {name: body[name] for name in _FIELDS if isinstance(body.get(name), str)}
-    token = _received.set(fields)
-    try:
+    with _received.set(fields):
         yield fields
-    finally:
-        _received.reset(token)

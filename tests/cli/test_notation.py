@@ -80,12 +80,8 @@ class Commands(CommandLineCase):
             for name, text in files.items():
                 with open(os.path.join(folder, name), "w", encoding="utf-8") as file:
                     file.write(text)
-            before = os.getcwd()
-            os.chdir(folder)
-            try:
+            with contextlib.chdir(folder):
                 yield
-            finally:
-                os.chdir(before)
 
     def test_execute_and_a_command(self):
         self.assertEqual(self.run_words("execute", "enqueue", "1"), (0, "1\n", ""))

@@ -60,8 +60,7 @@ def probing(cluster, *keys):
 
 def put_all(client, keys):
     """Set keys that are on one shard."""
-    keys = iter(keys)
-    while some := list(itertools.islice(keys, _BATCH)):
+    for some in itertools.batched(keys, _BATCH):
         client.execute([{"put": key, "value": VALUE} for key in some])
 
 

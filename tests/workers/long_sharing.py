@@ -34,7 +34,7 @@ class Users:
         self._number = number
         self._count = count  # messages of each producer
         self._path = path
-        self._taken: list[str] = []  # a file that threads share loses lines before Python 3.13
+        self._taken: list[str] = []
         self._done = threading.Event()
 
     def run(self) -> None:
@@ -66,8 +66,7 @@ class Users:
             self._client.queue("in").enqueue(text)
 
     def _batches(self, name: str) -> None:
-        texts = iter(self._texts(name))
-        while batch := list(itertools.islice(texts, 10)):
+        for batch in itertools.batched(self._texts(name), 10):
             self._client.queue("in").enqueue_batch(batch)
 
     def _stream(self, name: str) -> None:

@@ -1,5 +1,6 @@
 """Each way in which people start nodes of zatt gives a cluster of three."""
 
+import contextlib
 import json
 import os
 import shutil
@@ -19,10 +20,8 @@ class CommandLines(unittest.TestCase):
     """`{i}` is the number of a node, `{port}` its port; each runs in the same folder."""
 
     def setUp(self):
-        folder = tempfile.TemporaryDirectory()
-        self.addCleanup(folder.cleanup)
-        self.addCleanup(os.chdir, os.getcwd())
-        os.chdir(folder.name)
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        self.enterContext(contextlib.chdir(folder))
         self.ports = free_ports(3)
         self.nodes = [[HOST, port] for port in self.ports]
         self.enterContext(forks.none())

@@ -1,5 +1,6 @@
 """How people start nodes of zatt: each command line, file and environment gives the right node."""
 
+import contextlib
 import io
 import json
 import os
@@ -29,10 +30,8 @@ class Case(unittest.TestCase):
     """A folder that is the current one."""
 
     def setUp(self):
-        folder = tempfile.TemporaryDirectory()
-        self.addCleanup(folder.cleanup)
-        self.addCleanup(os.chdir, os.getcwd())
-        os.chdir(folder.name)
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        self.enterContext(contextlib.chdir(folder))
         self.said: list[str] = []
 
     def save(self, text: object, name: str = "zatt.conf") -> None:

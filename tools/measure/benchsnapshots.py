@@ -141,8 +141,7 @@ class _Run:
 
     def _fill(self, count: int, size: int, ttl_s: float = 0) -> Figures:
         def fill() -> None:
-            bodies = iter(Bodies(count, size))
-            while batch := list(itertools.islice(bodies, _BATCH)):
+            for batch in itertools.batched(Bodies(count, size), _BATCH):
                 self._nodes.queue.enqueue_batch(batch, ttl_s=ttl_s)
 
         return self._nodes.cost("fill", fill) | {"bodies_mib": round(count * size / MIB, 1)}

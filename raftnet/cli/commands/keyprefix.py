@@ -18,7 +18,7 @@ import functools
 import re
 import sys
 from collections.abc import Iterator
-from itertools import islice, takewhile
+from itertools import batched, takewhile
 from typing import NamedTuple
 
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
@@ -117,7 +117,7 @@ class Deletion:
 
         listed = takewhile(was_counted, self._client.kv_list(self._prefix))
         deletable = self._unprotected(listed)
-        while batch := list(islice(deletable, SLICE)):
+        for batch in batched(deletable, SLICE):
             by_shard: dict[int, list[tuple[bytes, int]]] = {}
             for key, version in batch:
                 by_shard.setdefault(self._client.shard_of(key), []).append((key, version))

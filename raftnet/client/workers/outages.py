@@ -53,11 +53,8 @@ def retrying_until(
 
     This lets a job that was told to stop still store the work that it has already done.
     """
-    token = _sender.set(_Sender(message, gives_up))
-    try:
+    with _sender.set(_Sender(message, gives_up)):
         yield
-    finally:
-        _sender.reset(token)
 
 
 class Retries:

@@ -11,6 +11,7 @@ import asyncio
 import json
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from itertools import batched
 from typing import Any
 from urllib.parse import quote_from_bytes
 
@@ -114,8 +115,8 @@ async def _converted_pages(
     items: Sequence[Any], convert: Callable[[Any], Any]
 ) -> AsyncIterator[list]:
     """Yield the converted items in pages, without blocking the event loop."""
-    for start in range(0, len(items), _PAGE):
-        yield await asyncio.to_thread(list, map(convert, items[start : start + _PAGE]))
+    for page in batched(items, _PAGE):
+        yield await asyncio.to_thread(list, map(convert, page))
 
 
 def header_text(name: bytes) -> str:
