@@ -96,7 +96,7 @@ class Names(unittest.TestCase):
 
     def test_help_is_short_and_names_all(self):
         text = pydoc.plain(pydoc.render_doc(raftnet.client))
-        # Python 3.13 and later print a long signature with one line for each parameter.
+        # pydoc prints a long signature with one line for each parameter.
         unwrapped = re.sub(r"\(\n[ |]+self,\n(.*\n)+?[ |]+\)", "(self)", text)
         self.assertLess(len(unwrapped.splitlines()), 800)
         for name in ("kv_put", "enqueue"):

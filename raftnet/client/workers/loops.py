@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import contextvars
-import warnings
 from collections.abc import Callable
 from typing import Any
 
@@ -16,8 +15,8 @@ def loop_of_imports() -> asyncio.AbstractEventLoop:
     That is the current loop if it is still open, because the user's modules may have bound objects
     to it while they were imported. Otherwise a new loop becomes the current loop.
     """
-    with warnings.catch_warnings(action="ignore"), contextlib.suppress(RuntimeError):
-        loop = asyncio.get_event_loop()  # warns or raises if there is no current loop
+    with contextlib.suppress(RuntimeError):
+        loop = asyncio.get_event_loop()  # raises if there is no current loop
         if not loop.is_closed():
             return loop
     loop = asyncio.new_event_loop()
