@@ -19,6 +19,7 @@ import struct
 from collections.abc import Callable
 
 from raftnet.errors import MalformedError
+from raftnet.input.dicts import DICTS
 
 DEPTH_MAX = 200  # how deeply lists and maps may be nested
 INT_MIN = -(2**63)
@@ -70,17 +71,17 @@ def _pack(value: object, add: Callable[[bytes], None], levels_left: int) -> None
         data = bytes(value)
         add(_head(len(data), short_mark=0, short_end=0, marks=(0xC4, 0xC5, 0xC6)))
         add(data)
-    elif not isinstance(value, (list, tuple, dict)):
+    elif not isinstance(value, (list, tuple, DICTS)):
         raise TypeError(
             "zatt can store only strings, bytes, numbers, booleans, None, lists and "
             f"dicts, not {type(value).__name__}: {value!r:.80}"
         )
     elif not levels_left:
         raise MalformedError(f"lists and dicts can be nested at most {DEPTH_MAX} levels deep")
-    elif isinstance(value, dict):
+    elif isinstance(value, DICTS):
         add(map_head(len(value)))
         for key, item in value.items():
-            if isinstance(key, (list, tuple, dict)):
+            if isinstance(key, (list, tuple, DICTS)):
                 raise TypeError(
                     f"the dict key {key!r:.80} could not be read back, because zatt "
                     "stores a tuple as a list: use a string or a number as the key"

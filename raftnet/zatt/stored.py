@@ -21,6 +21,7 @@ from collections.abc import Iterable, Mapping
 
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError
+from raftnet.input.dicts import DICTS
 from raftnet.wire.reservedkeys import ZATT_PREFIX
 from raftnet.zatt import messagepack
 
@@ -131,7 +132,7 @@ def _is_json(value: object, depth: int) -> bool:
         return value - value == 0  # false for infinity and NaN
     if not depth:
         return False
-    if isinstance(value, dict):
+    if isinstance(value, DICTS):
         for key, item in value.items():
             if not isinstance(key, str) or not _is_json(item, depth - 1):
                 return False

@@ -18,6 +18,7 @@ from raftnet.client.values.settings import normalized, setting_values
 from raftnet.client.values.statuses import check_status
 from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RefusedError
+from raftnet.input.dicts import DICTS
 from raftnet.input.jsonquoting import field_names, shown_json
 from raftnet.input.quoting import shown
 from raftnet.wire import (commands, jobs, kvcommands, messagecommands, queuecommands, queueresults,
@@ -63,7 +64,7 @@ def _check_counts(operations: list, when: list) -> None:
         if len(items) > getattr(_MACHINE, limit):
             check_status(Status.LIMIT, limit.encode())      # the error that a node would cause
     check_request_bytes(sum(_ITEM_BYTES_MIN.get(name, 0) * len(value)
-                            for operation in operations if isinstance(operation, dict)
+                            for operation in operations if isinstance(operation, DICTS)
                             for name, value in operation.items() if isinstance(value, list)),
                         "at least ")
 
@@ -97,7 +98,7 @@ def decode_outcomes(payload: bytes, readers: list[Reader]) -> list:
 
 def _placed(noun: str, place: int, function, value: object):
     try:
-        if not isinstance(value, dict):
+        if not isinstance(value, DICTS):
             raise MalformedError(f"expected an object, got {shown(value)}")
         check_twice(value)
         return function(value)
@@ -136,7 +137,7 @@ def _enqueue(queue, messages=None, priority=0, delay=0, ttl=0, dedup=None, json=
     if not isinstance(messages, list) or not messages:
         raise MalformedError('"messages" must be a list of at least one string')
     data = [message_data(message) for message in messages]
-    if isinstance(keep, (str, list, dict)):     # an empty one must not mean "no job"
+    if isinstance(keep, (str, list, DICTS)):    # an empty one must not mean "no job"
         bounded_milliseconds(keep, "keep", "ttl_ms_max")
     is_send = group is not None or keep
     if not priority and not delay and not ttl and dedup is None and not is_send:
@@ -292,7 +293,7 @@ def _read_purged(_: int, result: bytes) -> Purged:
 
 
 def _configure(queue, settings) -> tuple[bytes, Reader]:
-    if not isinstance(settings, dict):
+    if not isinstance(settings, DICTS):
         raise MalformedError('"settings" must be an object such as {"max_messages": 1000}, not '
                              f"{shown(settings)}")
     check_twice(settings)
@@ -357,7 +358,7 @@ def key_condition(condition: dict | Condition, key: bytes) -> Condition:
     left out. Raises MalformedError."""
     if isinstance(condition, Condition):
         return condition
-    if not isinstance(condition, dict):
+    if not isinstance(condition, DICTS):
         raise MalformedError("condition must be a dict such as {'equals': 'blue'}, not "
                              f"{shown(condition)}")
     rest = dict(condition)

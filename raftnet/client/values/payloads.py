@@ -4,7 +4,7 @@ In a signature, `json: object = ...` means "not given", because None is valid JS
 """
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from raftnet.client.values.arguments import TEXT_TYPES, several
@@ -50,7 +50,7 @@ def messages_or_json(given: Any, values: Any) -> Any:
         if given is None:
             raise MalformedError("pass either a list of messages or json=")
         return several(given, "messages")  # checks that it is an iterable, and no string
-    is_many = isinstance(values, Iterable) and not isinstance(values, (*TEXT_TYPES, dict))
+    is_many = isinstance(values, Iterable) and not isinstance(values, (*TEXT_TYPES, Mapping))
     if given is not None or not is_many:
         raise MalformedError(
             "json= must be a list with one value per message, and cannot be combined with messages"

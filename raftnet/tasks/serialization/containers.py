@@ -9,6 +9,7 @@ import json
 from collections import abc
 from typing import Any
 
+from raftnet.input.dicts import DICTS, FrozenDict
 from raftnet.tasks.serialization.classes import form_converter, unchanged
 from raftnet.tasks.serialization.conversion import (
     Convert,
@@ -89,7 +90,8 @@ def collection_converter(
 def mapping_converter(
     annotated: type, convert_key: Convert, convert_value: Convert, mode: Mode
 ) -> Convert:
-    """Return the converter of a mapping, which arrives as a dict."""
+    """Return the converter of a mapping, which arrives as a dict, or as a frozendict if that is
+    the annotated class."""
 
     def convert_items(mapping: Any, place: Place) -> dict[Any, Any]:
         return {
@@ -97,15 +99,19 @@ def mapping_converter(
             for key, value in checked_items(mapping, place)
         }
 
+    kind: type = dict
+    read = unchanged
+    if annotated is FrozenDict:
+        kind = read = FrozenDict
     form = Form(
         write=unchanged,
-        read=unchanged,
+        read=read,
         json_types=dict,
         expected="an object",
-        read_foreign=functools.partial(_read_foreign_empty, dict),
-        similar=annotated,
+        read_foreign=functools.partial(_read_foreign_empty, kind),
+        similar=(annotated, DICTS),
     )
-    return form_converter(dict, mode, form, convert_items)
+    return form_converter(kind, mode, form, convert_items)
 
 
 def key_writer(write: Convert) -> Convert:

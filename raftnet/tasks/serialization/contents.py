@@ -8,6 +8,8 @@ import functools
 from collections import abc, deque
 from typing import Any
 
+from raftnet.input.dicts import FrozenDict
+
 # The classes of JSON's single values, which have no parts.
 ATOMS = {str, int, float, bool, type(None)}
 COLLECTIONS = (list, tuple, deque, set, frozenset)
@@ -57,6 +59,8 @@ def parts_of(value: Any) -> abc.Collection[Any]:
         return value
     if isinstance(value, dict):
         return dict.values(value)
+    if isinstance(value, FrozenDict):
+        return FrozenDict.values(value)
     return fields_of(value).values()
 
 

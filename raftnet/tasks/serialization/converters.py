@@ -20,6 +20,7 @@ from pathlib import Path
 from types import NoneType, UnionType
 from typing import Any, SupportsFloat, SupportsInt
 
+from raftnet.input.dicts import FrozenDict
 from raftnet.tasks.serialization import (
     classes,
     containers,
@@ -45,6 +46,7 @@ _SENT_AS: dict[type, Any] = {
     set: set,
     frozenset: frozenset,
     dict: dict,
+    FrozenDict: dict,
     deque: list,
     bytearray: bytes,
     numbers.Integral: int,
@@ -165,6 +167,8 @@ def _for_extended_class(
     annotation: Any, kind: type, args: tuple[Any, ...], mode: Mode
 ) -> Convert | None:
     """Return the converter of a class that only the extended rules know, or None."""
+    if kind is FrozenDict:
+        return _for_mapping(kind, args or (Any, Any), mode)
     form = models.field_form(annotation) or extended_form(kind)
     if form is not None:
         return form_converter(kind, mode, form)

@@ -7,6 +7,7 @@ from collections import abc
 from datetime import datetime
 from typing import Any
 
+from raftnet.input.dicts import DICTS
 from raftnet.tasks.serialization.contents import (
     COLLECTIONS,
     UNMATCHED,
@@ -61,7 +62,7 @@ def compare(sent: Any, received: Any, place: Place) -> None:
                 (name, part, received_fields.get(name, part))
                 for name, part in fields_of(sent).items()
             ]
-    elif isinstance(received, dict):
+    elif isinstance(received, DICTS):
         matches = len(sent) == len(received)
         if matches:  # compare the keys, and then the values
             parts = zip([*sent, *sent], [*sent, *sent.values()], [*received, *received.values()])

@@ -5,7 +5,7 @@ and the JSON that a typed app would send: {"raftnet_type": "Decimal", "value": "
 classes of `_form_of` can be named, so a message cannot make a worker load a class.
 
 Some values change on their way, as they do in Celery: a tuple arrives as a list, the key 1 as "1",
-and an instance of a subclass as its base class.
+a frozendict as a dict, and an instance of a subclass as its base class.
 """
 
 import functools
@@ -15,6 +15,7 @@ import sys
 from collections import abc
 from typing import Any
 
+from raftnet.input.dicts import DICTS
 from raftnet.tasks.serialization import notes, stackroom
 from raftnet.tasks.serialization.conversion import Conversion, Misfit, Place, descend
 from raftnet.tasks.serialization.notes import Note
@@ -106,7 +107,7 @@ class _Writer:
             return convert_untyped(value, place)
         if isinstance(value, list | tuple):
             return [self.write(item, descend(place, index)) for index, item in enumerate(value)]
-        if isinstance(value, dict):
+        if isinstance(value, DICTS):
             return self._write_dict(value, place)
 
         if hasattr(value, "__json__"):
