@@ -2,13 +2,16 @@
 
 Celery hides only a password after a colon, and only in some settings. With another broker,
 `celery report` loads neither raftnet's transport nor its backend. So the `celery` command loads
-this module through an entry point, in every program, and it must not load anything else.
+this module through an entry point, in every program, and it must load only kombuplugin.py.
 """
 
 import contextlib
+import functools
 import re
 from collections.abc import Mapping
 from typing import Any
+
+from raftnet import kombuplugin
 
 _SCHEME = re.compile("raftnet://", re.IGNORECASE)
 _TOKEN = re.compile(r"(?<=raftnet://)[^\s/@]+(?=@)", re.IGNORECASE)
@@ -52,14 +55,22 @@ def _wrap_graphs(formatter_class: Any) -> None:
     formatter_class.FMT = format_without_tokens
 
 
-# Tools that import every module also run where Celery is not installed.
-with contextlib.suppress(ImportError):
+@functools.cache  # once
+def hide_tokens() -> None:
+    """Make Celery's reports and graphs hide tokens."""
     import celery.app.utils
     import celery.utils.graph
-    import click
 
     _wrap_filters(celery.app.utils)
     _wrap_graphs(celery.utils.graph.GraphFormatter)
+
+
+# Tools that import every module also run where Celery is not installed.
+with contextlib.suppress(ImportError):
+    import click
+
+    hide_tokens()
+    kombuplugin.add_transport()  # with lazy imports, kombu loads its own entry points too late
 
     # The entry point's value must be a command. This one does nothing, and is not listed.
     NO_COMMAND = click.Command("raftnet-none", hidden=True)

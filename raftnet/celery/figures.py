@@ -172,7 +172,11 @@ def _size_of(pool: Any) -> dict[str, int]:
     return {"processes": 1, "concurrency": pool.limit or 1}
 
 
-@signals.worker_ready.connect
+def connect_signals() -> None:
+    """Make a worker publish its figures once it is ready."""
+    signals.worker_ready.connect(_on_worker_ready)
+
+
 def _on_worker_ready(sender: Any, **_arguments: Any) -> None:
     transport = sender.connection.transport
     if transport.driver_type == workerprocess.DRIVER_TYPE and transport.cluster.publishes_figures:

@@ -42,27 +42,28 @@ def must_outlast_outages() -> bool:
     return _main_process is not None or _is_pool_process or is_in_task()
 
 
-@signals.worker_init.connect
-@signals.celeryd_after_setup.connect
-@signals.worker_ready.connect
+def connect_signals() -> None:
+    """Begin to follow the start of a worker."""
+    for signal in (signals.worker_init, signals.celeryd_after_setup, signals.worker_ready):
+        signal.connect(_on_main_process)
+    signals.worker_process_init.connect(_on_pool_process)
+    signals.worker_init.connect(_allow_mingle)
+    if _MINGLE_MODULE in sys.modules:  # worker_init may have been sent
+        _allow_mingle()
+
+
 def _on_main_process(**_arguments: Any) -> None:
     global _main_process
     _main_process = this_process()
 
 
-@signals.worker_process_init.connect
 def _on_pool_process(**_arguments: Any) -> None:
     global _is_pool_process
     _is_pool_process = True
 
 
-@signals.worker_init.connect
 def _allow_mingle(**_arguments: Any) -> None:
     """Mingle is the step in which a new worker asks the others which tasks are revoked."""
     from celery.worker.consumer.mingle import Mingle
 
     Mingle.compatible_transports.add(DRIVER_TYPE)
-
-
-if _MINGLE_MODULE in sys.modules:  # worker_init may have been sent
-    _allow_mingle()
