@@ -21,6 +21,7 @@ def python_command(module: str, *arguments: str) -> list[str]:
     of raftnet as this process.
     """
     flags = ["-P"]  # keeps the current folder out of sys.path
+    flags += ["-X", "lazy_imports=normal"]  # for _LAUNCHER, and for the reasons in loading.py
     if sys.flags.ignore_environment:
         flags.append("-E")
     return [sys.executable, *flags, "-c", _LAUNCHER, _ROOT, module, *arguments]
