@@ -1,6 +1,7 @@
 """The client's rules without I/O, shared by the blocking and the asyncio client.
 
 - process.py: the one definition of "this process".
+- lazyimports.py: completes raftnet's imports when all imports are lazy.
 - replacement.py: replaces a session after a pause.
 - bursts.py: the rules for bursts of calls, which take turns in blocking/turns.py and aio/turns.py.
 - race.py: which node is dialled when (design.md, Staggered dials); blocking/dialling.py and

@@ -16,13 +16,9 @@ from types import CodeType
 
 from raftnet.client.workers import searchedfolders
 from raftnet.client.workers.channel import Channel, Imported
+from raftnet.client.workers.usercode import is_user_code
 
 POLL_S = 0.25  # how often the pool looks for changes
-
-# Files in these folders are not watched.
-_INSTALLATION_FOLDER_NAMES = {"site-packages", "dist-packages"}
-_STANDARD_LIBRARY = Path(os.__file__).parent
-_RAFTNET_PACKAGE = Path(__file__).parents[2]
 
 
 def report_imports(channel: Channel) -> None:
@@ -34,28 +30,18 @@ def report_imports(channel: Channel) -> None:
     original_get_code = SourceFileLoader.get_code
 
     def report(path: str) -> None:
-        if _is_user_code(path):
+        if is_user_code(path):
             with contextlib.suppress(OSError):  # the socket is closed when atexit functions run
                 channel.send(Imported(str(Path(path).absolute()), _version_of(path)))
 
     def get_code(self: SourceFileLoader, name: str) -> CodeType | None:
-        if not _is_user_code(self.path):
+        if not is_user_code(self.path):
             return original_get_code(self, name)
         report(self.path)
         return self.source_to_code(self.get_data(self.path), self.path)
 
     SourceFileLoader.get_code = get_code  # type: ignore[method-assign, assignment]
     searchedfolders.listeners.append(report)
-
-
-def _is_user_code(path: str) -> bool:
-    """Return whether the path is outside installed packages, the standard library and raftnet."""
-    absolute = Path(path).absolute()
-    if _INSTALLATION_FOLDER_NAMES.intersection(absolute.parts):
-        return False
-    if absolute.is_relative_to(_STANDARD_LIBRARY):
-        return False
-    return not absolute.is_relative_to(_RAFTNET_PACKAGE)
 
 
 class Sources(dict[str, object]):

@@ -18,6 +18,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import module_has_submodule
 
 from raftnet.client.workers.searchedfolders import report_search
+from raftnet.client.workers.usercode import load_lazy_modules
 
 
 def is_ready() -> bool:
@@ -68,6 +69,7 @@ def _is_allowed(path: str, modules: Sequence[str]) -> bool:
     # The web process may have loaded the module through a view, so load the views here too.
     with contextlib.suppress(Exception):
         importlib.import_module(settings.ROOT_URLCONF)
+        load_lazy_modules(settings.ROOT_URLCONF)
     return module_name in sys.modules
 
 
