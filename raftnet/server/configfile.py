@@ -11,13 +11,16 @@ refused, because one of the two values would be lost. All functions here raise M
 import difflib
 from collections.abc import Callable, Container, Mapping
 
+from raftnet.config import MIB
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import read_address, read_addresses
+from raftnet.input.bounded import InputLimit, read_file
 from raftnet.input.jsonquoting import repeated_name, shown_json
 from raftnet.input.jsontext import Pairs, read_json
 from raftnet.input.quoting import shortened, shown
 from raftnet.wire.address import format_address
 
+FILE_LIMIT = InputLimit(MIB, "a configuration file", "pass the path of a JSON file with settings")
 _PATHS = ("data", "restore")  # these settings must be strings
 _TEXT_OR_NUMBER = (str, int, float)  # all other values; the number 2 is read as the text "2"
 _FOUNDERS = (
@@ -37,8 +40,8 @@ def read_settings(
     Raises OSError too.
     """
     parsers = kinds
-    with open(path, "rb") as file:
-        settings = read_json(file.read(), pairs_hook=read_object)  # refuses repeated names
+    text = read_file(path, FILE_LIMIT)
+    settings = read_json(text, pairs_hook=read_object)  # refuses repeated names
     if not isinstance(settings, dict):
         raise MalformedError("expected a JSON object")
     options: dict[str, object] = {}

@@ -98,6 +98,9 @@ def _list_directory(directory: str) -> list[str]:
 def _read_file(directory: str, name: str) -> bytes | None:
     """Return the contents of a file, or None if it does not exist. Raises MalformedError."""
     path = os.path.join(directory, name)
+    # A dictionary may have any size, so only a file that is sure to end can be read.
+    if os.path.exists(path) and not os.path.isfile(path):
+        raise MalformedError(f"{path} is not a regular file: name a zatt node's storage directory")
     try:
         with open(path, "rb") as file:
             return file.read()

@@ -29,12 +29,13 @@ from typing import NamedTuple
 
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import read_addresses
+from raftnet.input.bounded import InputTooLargeError, read_file
 from raftnet.input.jsontext import read_json
 from raftnet.input.paths import read_path
 from raftnet.input.quoting import shown
 from raftnet.input.repeats import RepeatWarningParser
 from raftnet.security import SECRET_VARIABLE
-from raftnet.server.configfile import read_founder, read_object
+from raftnet.server.configfile import FILE_LIMIT, read_founder, read_object
 from raftnet.wire.address import format_address, parse_address
 
 # The defaults.
@@ -406,8 +407,9 @@ def _read_file(
     else:
         path = os.path.join(storage, _CONFIG_NAME)
     try:
-        with open(path, "rb") as file:
-            text = file.read()
+        text = read_file(path, FILE_LIMIT)
+    except InputTooLargeError as error:
+        raise MalformedError(f"{path}: {error}") from error
     except FileNotFoundError:
         if not is_named:
             return Layer()

@@ -19,13 +19,18 @@ from raftnet.client.client import Client
 from raftnet.client.running import perform
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.timelines import excerpt
+from raftnet.config import WireConfig
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
+from raftnet.input.bounded import InputLimit
 from raftnet.input.jsontext import read_json
 from raftnet.input.shellwords import queue_option
 from raftnet.report.jobtexts import waits_text
 from raftnet.wire.reservedkeys import JobKeys
 
 COMMANDS = Commands()
+_VALUE_LIMIT = InputLimit(
+    WireConfig().message_bytes_max, "an event", "store the data elsewhere, and send its name"
+)
 
 
 @COMMANDS.add(
@@ -79,7 +84,7 @@ def _json_given(text: str) -> bytes:
 
     Raise MalformedError if the value is not JSON.
     """
-    data = value_given(text)
+    data = value_given(text, _VALUE_LIMIT)
     try:
         read_json(data)
     except MalformedError as error:

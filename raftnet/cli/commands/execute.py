@@ -12,14 +12,16 @@ from raftnet.cli.terminal.results import json_text
 from raftnet.client.client import Client
 from raftnet.client.transactions import json_object, split_document
 from raftnet.client.values.checks import to_bytes
+from raftnet.config import MIB
 from raftnet.errors import MalformedError
+from raftnet.input.bounded import InputLimit, read_file
 from raftnet.input.jsontext import read_json
 from raftnet.input.names import describe_name, is_padded
 from raftnet.input.quoting import shortened, shown
 from raftnet.report.jsonforms import outcome_object
 
 COMMANDS = Commands()
-EXECUTE_FILE_BYTES_MAX = 16 * 1024 * 1024
+FILE_LIMIT = InputLimit(16 * MIB, "a transaction's JSON", "split it into several transactions")
 _NAMED = ("enqueue", "dequeue", "lease", "put", "get", "delete", "peek", "size", "purge", "cancel",
           "promote", "configure", "kv", "queue")  # the fields that hold the name of a queue or key
 _JSON = """\
@@ -120,15 +122,10 @@ def _is_json(name: str) -> bool:
 
 
 def _read_file(name: str) -> bytes:
+    if name == "-":
+        from raftnet.cli.lines.lineinput import read_all        # slow to load
+        return read_all(FILE_LIMIT)
     try:
-        if name == "-":
-            from raftnet.cli.lines.lineinput import read_all        # slow to load
-            data = read_all(EXECUTE_FILE_BYTES_MAX)
-        else:
-            with open(name, "rb") as file:
-                data = file.read(EXECUTE_FILE_BYTES_MAX + 1)
+        return read_file(name, FILE_LIMIT)
     except OSError as error:
         raise MalformedError(str(error.strerror)) from error
-    if len(data) > EXECUTE_FILE_BYTES_MAX:
-        raise MalformedError(f"larger than the maximum of {EXECUTE_FILE_BYTES_MAX} bytes")
-    return data

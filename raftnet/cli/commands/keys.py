@@ -17,7 +17,8 @@ from raftnet.client.client import Client
 from raftnet.client.values.checks import message_data, to_bytes
 from raftnet.client.values.units import seconds_text
 from raftnet.config import WireConfig
-from raftnet.errors import MalformedError, NoAnswerError, RefusedError, StateRefusedError
+from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError, StateRefusedError
+from raftnet.input.bounded import InputLimit, InputTooLargeError
 from raftnet.input.quoting import shown
 from raftnet.report.jsonforms import item_object, key_object
 from raftnet.wire.commands import Status
@@ -26,6 +27,7 @@ from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvIt
 COMMANDS = Commands()
 TIME_WAIT_S = 5.0               # for the time that is left: no more, where nothing can be written
 KEYS_AT_ONCE = 100              # listed: they are written before more are asked for
+_VALUE_LIMIT = InputLimit(WireConfig().message_bytes_max, "a value", "split it among several keys")
 _STDIN = "- reads it from stdin, including any final newline (after --, a - is taken literally)"
 _KEY = argument("key", metavar="KEY", type=kinds.key, help="the key, 1 to 255 bytes long")
 _TTL = argument("--ttl", metavar="TIME", type=kinds.ttl, default=0.0,
@@ -196,12 +198,15 @@ def cas(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         key, value, arguments.ttl, condition))
 
 
-def value_given(text: str) -> bytes:
-    """A value of the arguments; `-`: all of stdin, at most as much as a value may have."""
+def value_given(text: str, limit: InputLimit = _VALUE_LIMIT) -> bytes:
+    """A value of the arguments; `-`: all of stdin. Raises RefusedError if stdin exceeds `limit`."""
     if not means_stdin(text):
         return message_data(to_bytes(text), "value")
     from raftnet.cli.lines.lineinput import read_all        # slow to load
-    return message_data(read_all(WireConfig().message_bytes_max), "value")
+    try:
+        return read_all(limit)
+    except InputTooLargeError as error:
+        raise RefusedError(ErrorCode.TOO_LARGE, str(error), status=Status.LIMIT) from error
 
 
 def condition_given(arguments: argparse.Namespace) -> Condition:

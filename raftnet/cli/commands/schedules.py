@@ -19,10 +19,17 @@ from raftnet.cli.commands.keys import value_given
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
+from raftnet.config import MachineConfig
+from raftnet.input.bounded import InputLimit
 from raftnet.input.timetable import UTC, load_zone
 from raftnet.report.jsonforms import schedule_object
 
 COMMANDS = Commands()
+_MESSAGE_LIMIT = InputLimit(
+    MachineConfig().schedule_message_bytes_max,
+    "a schedule's message",
+    "store the data in a key, and send the key's name",
+)
 _NAME = argument(
     "schedule", metavar="NAME", help="the schedule's name, which is unique within its queue"
 )
@@ -91,7 +98,7 @@ def schedule(client: Client, arguments: argparse.Namespace, output: Output) -> i
     """Add or replace a schedule."""
     changed = client.queue(arguments.queue).schedule(
         arguments.schedule,
-        value_given(arguments.value),
+        value_given(arguments.value, _MESSAGE_LIMIT),
         every_s=arguments.every,
         cron=arguments.cron,
         zone=arguments.zone,

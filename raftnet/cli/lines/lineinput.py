@@ -9,19 +9,21 @@ MalformedError with the reason.
 
 import argparse
 import contextlib
+import functools
 import os
 import queue
 import select
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from raftnet.client.blocking.threads import start_thread
-from raftnet.config import WireConfig
+from raftnet.config import MIB, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
+from raftnet.input.bounded import READ_BYTES, InputLimit, limit_text, read_bounded
 from raftnet.input.plaintext import DEFAULT_ENCODING, Options, clean_blocks
 
-READ_BYTES = 256 * 1024
+SKIPPED_LINE_BYTES_MAX = 64 * MIB   # a longer line may never end, so the reading stops there
 _AHEAD = 4                  # pieces that the thread reads before they are wanted
 _CTRL_C_S = 0.1             # on Windows nothing interrupts a longer wait for a thread
 _OPTIONS = Options(encoding="--encoding, such as cp1252 or utf-16", raw="--raw")
@@ -34,18 +36,9 @@ def stdin_descriptor() -> int:
     return sys.stdin.fileno()
 
 
-def read_all(bytes_max: int) -> bytes:
-    """All of stdin, or where it is longer its first `bytes_max` + 1 bytes."""
-    descriptor = stdin_descriptor()
-    parts: list[bytes] = []
-    left = bytes_max + 1
-    while left:
-        data = _read(descriptor, min(left, READ_BYTES))
-        if not data:
-            break
-        parts.append(data)
-        left -= len(data)
-    return b"".join(parts)
+def read_all(limit: InputLimit) -> bytes:
+    """All of stdin. Raises InputTooLargeError."""
+    return read_bounded(functools.partial(_read, stdin_descriptor()), limit)
 
 
 def chosen_encoding(arguments: argparse.Namespace) -> str | None:
@@ -60,41 +53,56 @@ def chosen_encoding(arguments: argparse.Namespace) -> str | None:
 def read_lines(descriptor: int,
                too_long: Callable[[int], None] | None = None,
                encoding: str | None = None) -> Iterator[bytes | None]:
+    """The lines that the descriptor gives, as `split_lines` yields them."""
+    return split_lines(_pieces(descriptor), too_long, encoding)
+
+
+def split_lines(pieces: Iterable[bytes | None],
+                too_long: Callable[[int], None] | None = None,
+                encoding: str | None = None) -> Iterator[bytes | None]:
     """The lines; a None each time when the next one has not come yet. With `encoding` those of the
     clean text; without, every byte between two line feeds.
 
     A line that is longer than a message may be is passed over, and its number, from 1 on, given to
-    `too_long`; without that, RefusedError (TOO_LARGE) is raised, with the number.
+    `too_long`; without that, RefusedError (TOO_LARGE) is raised, with the number. A line beyond
+    SKIPPED_LINE_BYTES_MAX raises MalformedError instead, and counts as not read.
     """
     line_bytes_max = WireConfig().message_bytes_max
-    held: list[bytes] = []      # pieces of the unfinished line
-    held_bytes = number = 0
-    passing = False             # that line was too long
-    pieces = _pieces(descriptor)
+    held: list[bytes] = []      # pieces of the unfinished line, while it may become a message
+    unfinished_bytes = number = 0
     for data in pieces if encoding is None else clean_blocks(pieces, encoding, _OPTIONS):
         if data is None:
             yield None
             continue
         lines = data.split(b"\n")
+        if unfinished_bytes + len(lines[0]) > SKIPPED_LINE_BYTES_MAX:
+            raise MalformedError(
+                f"line {number + 1} does not end within {limit_text(SKIPPED_LINE_BYTES_MAX)}, "
+                f"and the maximum for a message is {limit_text(line_bytes_max)}: split or remove "
+                "that line")
         rest = lines.pop()
         if lines:
-            lines[0] = b"".join((*held, lines[0]))
-            held, held_bytes = [], 0
+            if unfinished_bytes > line_bytes_max:
+                del lines[0]
+                number += 1
+                _pass_over(number, line_bytes_max, too_long)
+            else:
+                lines[0] = b"".join((*held, lines[0]))
+            held, unfinished_bytes = [], 0
         for line in lines:
             number += 1
-            if passing:
-                passing = False
-            elif len(line) > line_bytes_max:
+            if len(line) > line_bytes_max:
                 _pass_over(number, line_bytes_max, too_long)
             else:
                 yield line
-        if rest and not passing:
+        unfinished_bytes += len(rest)
+        if rest and unfinished_bytes <= line_bytes_max:
             held.append(rest)
-            held_bytes += len(rest)
-            if held_bytes > line_bytes_max:
-                held, held_bytes, passing = [], 0, True
-                _pass_over(number + 1, line_bytes_max, too_long)
-    if held:
+        elif rest and too_long is None:     # the error need not wait for the end of the line
+            _pass_over(number + 1, line_bytes_max, None)
+    if unfinished_bytes > line_bytes_max:
+        _pass_over(number + 1, line_bytes_max, too_long)
+    elif held:
         yield b"".join(held)
 
 
