@@ -48,6 +48,7 @@ from tests.tasks.randomvalues import (
     travelled,
 )
 from tests.tasks.test_app import AppCase
+from tests.tasks.test_frozendict import frozendict, needs_frozendict
 
 T = TypeVar("T")
 
@@ -378,6 +379,20 @@ class UnsetTest(AppCase):
             self.cluster.run()
         self.assertIn("loses the name of a time zone", logs.output[0])
         self.assertEqual(job.result().model_fields_set, {"items", "notes"})
+
+    @needs_frozendict
+    def test_models_and_times_in_a_frozendict_keep_their_notes(self):
+        class Plan(BaseModel):
+            starts: frozendict[str, datetime]
+
+        changes = frozendict(a=Change(name="a"), b=Change(email=None))
+        plan = Plan(starts=frozendict(a=datetime(2030, 1, 31, tzinfo=BERLIN)))
+        received = travelled(changes, frozendict[str, Change])
+        self.assertIs(type(received), frozendict)
+        self.assertEqual(described(dict(received)), described(dict(changes)))
+        self.assertEqual(repr(travelled(plan, Plan)), repr(plan))
+        (member,) = travelled({changes}, set[frozendict[str, Change]])
+        self.assertEqual(member["a"].model_fields_set, {"name"})
 
     def test_damaged_notes_do_not_run_the_task(self):
         for notes in (1, "a", "YQ==", {"args.0": 1}, {"args.0": {"unset": 1}}):

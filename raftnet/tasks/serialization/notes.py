@@ -19,6 +19,7 @@ from decimal import Decimal
 from typing import Any
 from zoneinfo import ZoneInfoNotFoundError
 
+from raftnet.input.dicts import DICTS, FrozenDict
 from raftnet.tasks.serialization.contents import (
     ATOMS,
     COLLECTIONS,
@@ -77,7 +78,7 @@ class _Finder:
             return self._note_of_decimal(sent, received)
 
         self._enclosing.add(id(received))
-        if isinstance(received, dict) and isinstance(sent, abc.Mapping):
+        if isinstance(received, DICTS) and isinstance(sent, abc.Mapping):
             note = self._note_of_dict(sent, received, in_model)
         elif isinstance(received, COLLECTIONS) and isinstance(sent, abc.Collection):
             note = self._note_of_collection(sent, received, in_model)
@@ -211,6 +212,8 @@ def restore(value: Any, note: Note | None) -> Any:
             return exact
     elif isinstance(value, dict):
         _restore_dict(value, note.get("keys", {}), field_notes)
+    elif isinstance(value, FrozenDict):
+        return type(value)(restore(dict(value), note))
     elif isinstance(value, COLLECTIONS):
         return _restore_collection(value, note)
     else:
@@ -284,6 +287,8 @@ def label(key: Any) -> str:
     parts: abc.Collection[Any]
     if isinstance(key, tuple | frozenset):
         parts = key
+    elif isinstance(key, FrozenDict):
+        parts = key.items()
     else:
         parts = fields_of(key).values()
     if not parts:
@@ -295,7 +300,7 @@ def label(key: Any) -> str:
     for part in parts:
         text = label(part)
         part_labels.append(f"{len(text)}:{text}")
-    if isinstance(key, frozenset):
+    if isinstance(key, (frozenset, FrozenDict)):
         part_labels.sort()
     return ",".join(part_labels)
 
