@@ -6,6 +6,7 @@ import functools
 import gc
 import itertools
 import threading
+import unittest
 from unittest import mock
 
 from raftnet.tasks import areceive, asleep, astep, current, sleep, step
@@ -218,6 +219,104 @@ class FailureTest(BranchCase):
         has_begun, has_failed, job = threading.Event(), threading.Event(), self.start(body)
         self.cluster.run("1m", raises=False)
         self.assertEqual((job.state(), self.seen), ("done", ["pay"]))
+
+
+@unittest.skipUnless(hasattr(asyncio.TaskGroup, "cancel"), "needs Python 3.15")
+class GroupCancelTest(BranchCase):
+    async def hung(self, has_begun=None):
+        """Run a step that takes far longer than the others."""
+
+        async def download():
+            self.seen.append("begun")
+            if has_begun:
+                has_begun.set()
+            await asyncio.sleep(60)
+            self.seen.append("finished")
+
+        await astep("hung", download)
+
+    def run_on_virtual_loop(self, body):
+        self.start(body)
+        virtualloop.run(self.app(*self.client.queue("shop").lease(60)))
+
+    def test_it_interrupts_a_step_whoever_calls_it(self):
+        def from_timer(group):
+            asyncio.get_running_loop().call_later(1, group.cancel)
+
+        def from_child(group):
+            async def cancel():
+                await asyncio.sleep(1)
+                group.cancel()
+
+            group.create_task(cancel())
+
+        async def body(cancel_later, way):
+            async with asyncio.TaskGroup() as group:
+                cancel_later(group)
+                if way == "in the body":
+                    await self.hung()
+                else:
+                    group.create_task(way(self.hung()))
+            await astep("next", self.seen.append, "next")
+
+        for case in itertools.product(
+            (from_timer, from_child), ("in the body", gathered, in_group)
+        ):
+            self.seen.clear()
+            self.run_on_virtual_loop(functools.partial(body, *case))
+            self.assertEqual(self.seen, ["begun", "next"], case)
+
+    def test_it_interrupts_a_step_of_an_inner_group_that_has_failed(self):
+        async def body():
+            with contextlib.suppress(ExceptionGroup):
+                async with asyncio.TaskGroup() as group:
+                    asyncio.get_running_loop().call_later(1, group.cancel)
+                    group.create_task(in_group(*self.pay_and_mail(seconds=60)))
+
+        self.run_on_virtual_loop(body)
+        self.assertEqual(self.seen, ["pay", "cancelled"])
+
+    def test_before_the_group_is_entered(self):
+        async def body():
+            await astep("first", int)  # so that the next step begins at once
+            group = asyncio.TaskGroup()
+            group.cancel()
+            async with group:
+                await self.hung()
+            await astep("next", self.seen.append, "next")
+
+        self.run_on_virtual_loop(body)
+        self.assertEqual(self.seen, ["begun", "next"])
+
+    def test_an_eager_task_that_cancels_its_group(self):
+        async def body():
+            async def cancel_and_continue():
+                group.cancel()
+                await self.hung()
+
+            await astep("first", int)
+            async with asyncio.TaskGroup() as group:
+                group.create_task(cancel_and_continue(), eager_start=True)
+
+        self.run_on_virtual_loop(body)
+        self.assertEqual(self.seen, ["begun"])
+
+    def test_a_later_run_does_not_begin_the_interrupted_step(self):
+        async def body():
+            async def near():
+                await astep("near", has_begun.wait)
+                group.cancel()
+
+            has_begun = asyncio.Event()
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self.hung(has_begun))
+                group.create_task(near())
+                group.create_task(areceive("never"))
+            await self.after(1)
+
+        job = self.start(body)
+        self.cluster.run("1h")
+        self.assertEqual((job.state(), self.seen), ("done", ["begun", 1]))
 
 
 class ReplayTest(BranchCase):

@@ -7,7 +7,8 @@ cancellation:
 
 - A *group cancellation* comes from a TaskGroup, or from the end of `asyncio.run`. If the branch is
   in a step, the cancellation is *postponed* until the step ends.
-- Any other cancellation, such as a timeout or an explicit `cancel()`, is delivered at once.
+- Any other cancellation is delivered at once, such as a timeout, or an explicit `cancel()` of a
+  task or a TaskGroup.
 
 `asyncio.shield` could not tell the two kinds apart. It would also move the step to another asyncio
 task, although libraries find their sessions and locks by `current_task()`.

@@ -14,6 +14,10 @@ from typing import Any, NamedTuple
 Task = asyncio.Task[Any]
 Future = asyncio.Future[Any]
 
+# The functions that carry out `TaskGroup.cancel()`. `create_task` cancels an eager task that has
+# called it before joining the group.
+_EXPLICIT_CANCELLERS = ("TaskGroup.cancel", "TaskGroup.create_task")
+
 
 class Awaited(NamedTuple):
     """Describes the await at which an asyncio task is suspended."""
@@ -108,7 +112,7 @@ def _frames(task: Task) -> list[FrameType]:
 
 def is_cancelled_by_group() -> bool:
     """Return whether the current call of `cancel` comes from a TaskGroup, or from the end of
-    `asyncio.run`.
+    `asyncio.run`. A call for which the program has asked with `TaskGroup.cancel` does not count.
 
     Tasks and `asyncio.gather` pass a cancellation on to what they await. So the search of the stack
     skips their frames, and those of the module that calls this function.
@@ -118,7 +122,9 @@ def is_cancelled_by_group() -> bool:
     frame: FrameType | None = caller
     while frame is not None and frame.f_globals.get("__name__") in skipped_modules:
         frame = frame.f_back
-    if frame is None:
+    if frame is not None and frame.f_code.co_qualname == "TaskGroup._abort":
+        frame = frame.f_back  # it cancels the group's tasks, for any reason
+    if frame is None or frame.f_code.co_qualname in _EXPLICIT_CANCELLERS:
         return False
     return (
         frame.f_globals.get("__name__") == "asyncio.taskgroups"
