@@ -25,6 +25,8 @@ class Transport(sentry_sdk.transport.Transport):
             client.queue("events").enqueue(json.dumps(event))
 
 sentry_sdk.init(dsn="http://key@127.0.0.1/1", transport=Transport)
+if hasattr(sentry_sdk, "new_trace"):  # it also gives the current scope a trace, which runs inherit
+    sentry_sdk.new_trace()
 """
 TASKS = """
 import asyncio, django, os, sentry_sdk, time
@@ -37,6 +39,8 @@ from raftnet.tasks.django import app
 
 def begin(how):
     sentry_sdk.set_tag(f"job {current().id}", "yes")
+    if how != "hang":
+        app.client.queue("traces").enqueue(sentry_sdk.get_traceparent().split("-")[0])
     if how == "raise":
         sentry_sdk.set_user({"id": str(current().id)})
     if how == "cancel":
@@ -124,7 +128,8 @@ class PreloadedTransportTest(ProjectCase):
 
 class SentryTest(ProjectCase):
     def events_of(self, calls, **fields):
-        """Run the calls, check that each failed attempt is one event, and return the events."""
+        """Run the calls, check that each failed attempt is one event, and that each run has its own
+        trace. Return the events."""
         queue, events, expected = self.client.queue("default"), self.client.queue("events"), []
         for name, args, attempts in calls:
             id = queue.submit(json={"task": name, "args": args, **fields}).id
@@ -139,6 +144,13 @@ class SentryTest(ProjectCase):
             ],
             expected,
         )
+        of_events = [each["contexts"]["trace"]["trace_id"] for each in found]
+        of_runs = [each.data.decode() for each in self.client.queue("traces").dequeue_many(1000)]
+        for traces in (of_events, of_runs):
+            self.assertCountEqual(traces, set(traces))
+        for event, trace in zip(found, of_events, strict=True):
+            if len(event["tags"]) > 2:  # the run has called `begin`
+                self.assertIn(trace, of_runs)
         return found
 
     def check(self, *options):
