@@ -14,7 +14,7 @@ from tests.tasks.randomvalues import ID
 from tests.tasks.test_app import AppCase
 
 if TYPE_CHECKING:
-    from fractions import Fraction
+    from only_stubs import Fraction
 
 
 @dataclasses.dataclass
@@ -133,10 +133,14 @@ class AdviceTest(AppCase):
 
     def test_a_starting_pool_warns_about_unresolved_annotations(self):
         @self.app.task
-        def divide(shares: list[Share] | None, id: "UUID") -> "Fraction": ...
+        def divide(shares: list[Share] | None, id: "UUID") -> "Missing": ...  # noqa: F821
 
         with self.assertLogs(level="WARNING") as logs:
             self.app.deploy()
             self.app.deploy()
-        for line, end in zip(logs.output, (", in Share", ""), strict=True):
-            self.assertRegex(line, rf"divide: .*'Fraction' is not defined{end}\).*TYPE_CHECKING")
+        reasons = (
+            "'Fraction' cannot be imported: No module named 'only_stubs', in Share",
+            "'Missing' is not defined",
+        )
+        for line, reason in zip(logs.output, reasons, strict=True):
+            self.assertRegex(line, rf"divide: .*{reason}\).*plain JSON")

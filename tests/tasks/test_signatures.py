@@ -14,7 +14,7 @@ from uuid import UUID, uuid4
 from raftnet.tasks.serialization.signatures import Signature, result_annotation
 
 if TYPE_CHECKING:
-    from fractions import Fraction
+    from only_stubs import Fraction
 
 ID = UUID(int=1)
 

@@ -7,7 +7,6 @@ help() and type checkers.
 
 import asyncio
 import functools
-import inspect
 import types
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import (
@@ -19,6 +18,7 @@ from typing import (
     overload,
 )
 
+from raftnet.annotations import annotations_of, signature_of
 from raftnet.client.admin.changes import Progress
 from raftnet.client.client import Client
 from raftnet.client.core.coroutines import mark_as_async
@@ -47,7 +47,7 @@ def awaited[**Parameters, Other](
 
 def awaited(method: Any, returns: Any = None) -> Any:
     """Adapt a method that returns `self._perform(...)`. `returns` overrides its result type."""
-    return mark_as_async(_typed(method, returns or method.__annotations__["return"]))
+    return mark_as_async(_typed(method, returns or annotations_of(method)["return"]))
 
 
 @overload
@@ -65,7 +65,7 @@ def iterated[**Parameters, Other](
 
 def iterated(method: Any, returns: Any = None) -> Any:
     """Adapt a method that returns `self._iterate(...)`."""
-    item = returns or get_args(method.__annotations__["return"])[0]
+    item = returns or get_args(annotations_of(method)["return"])[0]
     return _typed(method, types.GenericAlias(AsyncIterator, item))
 
 
@@ -81,7 +81,7 @@ def _typed(method: Any, returns: Any) -> Any:
     function.__kwdefaults__ = method.__kwdefaults__
     function.__doc__ = method.__doc__
     function.__qualname__ = method.__qualname__
-    function.__annotations__ = method.__annotations__ | {"return": returns}
+    function.__annotations__ = annotations_of(method) | {"return": returns}
     return function
 
 
@@ -100,7 +100,7 @@ def in_thread[**Parameters, Result](
     """Adapt a method that is rare, slow or writes files to run in a thread, with its own blocking
     client. `progress` is called in the event loop. If the caller is cancelled, the thread stops at
     its next progress report."""
-    signature = inspect.signature(method)
+    signature = signature_of(method)
 
     @functools.wraps(method)
     async def call(self: InThread, *args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:

@@ -23,6 +23,7 @@ from multiprocessing import spawn
 from types import FunctionType, ModuleType
 from typing import Any
 
+from raftnet.annotations import signature_of
 from raftnet.client.values.endings import reason_of
 from raftnet.client.workers.application import Application
 from raftnet.client.workers.channel import Program
@@ -176,7 +177,7 @@ def check_signature(function: Function) -> None:
     if hasattr(function, "__wrapped__") and type(function) is not FunctionType:
         return  # a wrapper object, which may report the wrapped function's signature
     try:
-        signature = inspect.signature(function, follow_wrapped=False)
+        signature = signature_of(function, follow_wrapped=False)
     except TypeError, ValueError:  # a built-in function has no signature
         return
     try:

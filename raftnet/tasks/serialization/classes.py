@@ -6,13 +6,13 @@ the instances of a class.
 
 import contextlib
 import functools
-import inspect
 import typing
 from collections import defaultdict
 from pathlib import Path
 from types import NoneType
 from typing import Any
 
+from raftnet.annotations import signature_of
 from raftnet.tasks.serialization import models
 from raftnet.tasks.serialization.conversion import (
     CONVERSION,
@@ -175,7 +175,7 @@ def model_converter(kind: Any, mode: Mode) -> Convert:
 def _model_lookalike_form(kind: Any) -> Form:
     """Return the form of a class that has a model's two methods, but is not pydantic's."""
     options = {}
-    takes_options = len(inspect.signature(kind.model_dump).parameters) > 1  # besides self
+    takes_options = len(signature_of(kind.model_dump).parameters) > 1  # besides self
     if takes_options:
         options["mode"] = "json"
     return Form(

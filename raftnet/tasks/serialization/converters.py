@@ -20,6 +20,7 @@ from pathlib import Path
 from types import NoneType, UnionType
 from typing import Any, SupportsFloat, SupportsInt
 
+from raftnet.annotations import limit_of, value_of
 from raftnet.input.dicts import FrozenDict
 from raftnet.tasks.serialization import (
     classes,
@@ -124,10 +125,10 @@ def _build(annotation: Any, mode: Mode) -> Convert:
     if isinstance(kind, typing.NewType):
         return for_annotation(kind.__supertype__, mode)
     if isinstance(kind, typing.TypeVar):
-        return for_annotation(kind.__bound__ or Any, mode)
+        return _for_type_variable(kind, mode)
     if kind is typing.Self and mode.self_type:
         return for_annotation(mode.self_type, mode)
-    if type(kind).__name__ == "TypeAliasType":  # from a statement such as `type Id = int`
+    if hints.is_alias(kind):
         return _for_type_alias(kind, args, mode)
     if kind is typing.Union or kind is UnionType:
         return _for_union(args, mode)
@@ -203,12 +204,20 @@ def _for_qualified(annotation: Any, unqualified: Any, mode: Mode) -> Convert:
     return convert
 
 
+def _for_type_variable(variable: typing.TypeVar, mode: Mode) -> Convert:
+    limit = limit_of(variable)
+    if variable.evaluate_constraints is None or typing.get_origin(limit) is not typing.Union:
+        return for_annotation(limit, mode)
+    # Constraints have no order, and AnyStr must not read a text as base64.
+    plain_first = sorted(typing.get_args(limit), key=lambda member: member not in tuple(PLAIN))
+    return _for_union(plain_first, mode)
+
+
 def _for_type_alias(alias: Any, args: tuple[Any, ...], mode: Mode) -> Convert:
     # The converter is built at its first use, because an alias may contain itself.
     @functools.cache
     def target_converter() -> Convert:
-        target = getattr(alias, "__value__", Any)
-        return for_annotation(hints.substitute(target, alias, args), mode)
+        return for_annotation(hints.substitute(value_of(alias), alias, args), mode)
 
     def convert(value: Any, place: Place) -> Any:
         return target_converter()(value, place)

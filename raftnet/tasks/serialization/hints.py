@@ -1,49 +1,20 @@
-"""Evaluates the annotations of functions and records.
+"""Finds the types of a record's fields, and of the other parts of an annotation.
 
-A *record* is a dataclass, a NamedTuple or a TypedDict. Functions that take a list of `problems`
-add a text to it for each annotation that cannot be evaluated.
+A *record* is a dataclass, a NamedTuple or a TypedDict. `raftnet/annotations.py` evaluates the
+annotations, and defines `Findings`.
 """
 
-import annotationlib
-import inspect
-import sys
+import dataclasses
 import typing
 from collections import abc
-from types import SimpleNamespace
 from typing import Any
 
-# In this format, an undefined name in one annotation does not hide the other annotations.
-_FORMAT = annotationlib.Format.FORWARDREF
+from raftnet.annotations import Findings, Scope, annotations_of, limit_of, value_of
 
 
-def signature_of(function: Any, **options: Any) -> inspect.Signature:
-    """Return `inspect.signature(function)`, even if an annotation has an undefined name."""
-    return inspect.signature(function, annotation_format=_FORMAT, **options)
-
-
-def resolve(
-    annotation: Any, module_names: dict[str, Any], owner: Any, problems: list[str] | None = None
-) -> Any:
-    """Evaluate an annotation of the function or class `owner`. Return Any if that fails.
-
-    `module_names` are the global variables of the module that defines the owner.
-    """
-    local_names = {param.__name__: param for param in getattr(owner, "__type_params__", ())}
-    if isinstance(owner, type):
-        # Later entries win, so a class attribute does not hide a name of the module.
-        local_names = {**vars(owner), **module_names, owner.__name__: owner, **local_names}
-    try:
-        # get_type_hints evaluates all annotations of an object, so give it an object with only one.
-        holder = SimpleNamespace(__annotations__={"only": annotation})
-        return typing.get_type_hints(holder, module_names, local_names, include_extras=True)["only"]
-    except Exception as error:  # noqa: BLE001  # user code may raise anything
-        # A ClassVar is not a field, so it is never converted and needs no report.
-        if problems is not None and "ClassVar" not in str(annotation):
-            problem = f"{error!s:.200}"
-            if isinstance(owner, type):
-                problem += f", in {owner.__name__}"
-            problems.append(problem)
-        return Any
+def is_alias(kind: Any) -> bool:
+    """Return whether `kind` comes from a statement such as `type Id = int`, or its backport."""
+    return type(kind).__name__ == "TypeAliasType"
 
 
 def is_record(kind: Any) -> bool:
@@ -59,52 +30,82 @@ def is_typed_dict(kind: type) -> bool:
 
 def mentions_class(annotation: Any) -> bool:
     """Return whether an annotation mentions a dataclass, a NamedTuple or a model, at any depth."""
-    kind = typing.get_origin(annotation) or annotation
-    if any(hasattr(kind, name) for name in ("__dataclass_fields__", "_fields", "model_dump")):
-        return True
-    return any(mentions_class(arg) for arg in typing.get_args(annotation))
+    return any(
+        hasattr(kind, name)
+        for kind in _kinds_in(annotation)
+        for name in ("__dataclass_fields__", "_fields", "model_dump")
+    )
 
 
-def field_hints(kind: type, problems: list[str] | None = None) -> dict[str, Any]:
-    """Return the evaluated annotations of a class and its bases, by field name."""
-    annotations = {}
-    for base in reversed(kind.__mro__):
+def field_hints(kind: type, findings: Findings | None = None) -> dict[str, Any]:
+    """Return the evaluated annotations of a record's fields, also of inherited ones, by name."""
+    declarations = {}
+    for base in _lineage(kind):
+        scope = Scope(base)
         for name, annotation in _own_annotations(base).items():
-            module_names = getattr(sys.modules.get(base.__module__), "__dict__", {})
-            annotations[name] = resolve(annotation, module_names, base, problems)
-    return annotations
+            declarations[name] = (scope, annotation)
+    # Other annotations, such as a ClassVar, are never converted, so nothing is imported for them.
+    if dataclasses.is_dataclass(kind):
+        field_names = [field.name for field in dataclasses.fields(kind)]
+    else:
+        field_names = getattr(kind, "_fields", list(declarations))
+    return {
+        name: scope.evaluate(annotation, name, findings)
+        for name, (scope, annotation) in declarations.items()
+        if name in field_names
+    }
 
 
-def specialized_hints(kind: type) -> dict[str, Any]:
+def specialized_hints(kind: type, findings: Findings | None = None) -> dict[str, Any]:
     """Return the annotations of the inherited fields whose type variables a base has filled in.
 
     If `Page[T]` has the field `items: list[T]`, the result for `class Users(Page[User])` is
     {"items": list[User]}.
     """
     specialized = {}
-    for base in reversed(vars(kind).get("__orig_bases__", kind.__bases__)):
+    for base in reversed(_bases(kind)):
         base_class = typing.get_origin(base) or base
         if not is_record(base_class):
             continue
-        declared = field_hints(base_class)
-        for name, annotation in (declared | specialized_hints(base_class)).items():
-            filled_in = substitute(annotation, base_class, typing.get_args(base))
+        args = typing.get_args(Scope(kind).evaluate(base, findings=findings))  # as in Page["User"]
+        declared = field_hints(base_class, findings)
+        for name, annotation in (declared | specialized_hints(base_class, findings)).items():
+            filled_in = substitute(annotation, base_class, args)
             if filled_in != declared[name]:
                 specialized[name] = filled_in
-    # Omit the fields that the class declares again. That is not possible for a TypedDict, which
-    # copies the annotations of its bases, so that all its fields look like its own.
-    if is_typed_dict(kind):
+    if not specialized:
         return specialized
-    return {
-        name: annotation
-        for name, annotation in specialized.items()
-        if name not in _own_annotations(kind)
-    }
+    declared_again = _own_annotations(kind)
+    return {name: hint for name, hint in specialized.items() if name not in declared_again}
+
+
+def _bases(kind: type) -> tuple[Any, ...]:
+    """Return the bases as the class statement names them, with their type arguments."""
+    return vars(kind).get("__orig_bases__", kind.__bases__)
+
+
+def _lineage(kind: type) -> list[type]:
+    """Return the classes from which a record has its fields. A later one overrides earlier ones."""
+    if not is_typed_dict(kind):
+        return list(reversed(kind.__mro__))
+    # The MRO of a TypedDict lacks its bases.
+    lineage = []
+    for base in _bases(kind):
+        base_class = typing.get_origin(base) or base
+        if is_record(base_class):
+            lineage += _lineage(base_class)
+    return [*lineage, kind]
 
 
 def _own_annotations(kind: type) -> dict[str, Any]:
     """Return the annotations in the class's own body. Strings are not evaluated."""
-    return annotationlib.get_annotations(kind, format=_FORMAT)
+    annotations = annotations_of(kind)
+    if is_typed_dict(kind):  # it has copied the annotations of its bases
+        for base in _lineage(kind)[:-1]:
+            for name, inherited in annotations_of(base).items():
+                if repr(annotations.get(name)) == repr(inherited):
+                    annotations.pop(name, None)
+    return annotations
 
 
 def substitute(annotation: Any, generic: Any, args: tuple[Any, ...]) -> Any:
@@ -123,16 +124,34 @@ def substitute(annotation: Any, generic: Any, args: tuple[Any, ...]) -> Any:
     return annotation[tuple(replacements.get(variable, variable) for variable in variables)]
 
 
-def check_fields(annotation: Any, problems: list[str], skipped: abc.Iterable[type]) -> None:
-    """Add to `problems` the field annotations that cannot be evaluated.
+def survey(annotation: Any, findings: Findings, skipped: abc.Collection[type]) -> None:
+    """Evaluate all parts of an annotation, to complete the `findings` about it.
 
-    Checks every record in the annotation, and in those records' fields, unless it is `skipped`.
+    The fields of the `skipped` records are left out.
     """
     annotations = [annotation]
     seen = set(skipped)
     for current in annotations:  # the list grows during the loop
-        annotations += typing.get_args(current)
-        kind = typing.get_origin(current) or current
-        if is_record(kind) and kind not in seen:
-            seen.add(kind)
-            annotations += field_hints(kind, problems).values()
+        for kind in _kinds_in(current, findings):
+            if is_record(kind) and kind not in seen:
+                seen.add(kind)
+                annotations += field_hints(kind, findings).values()
+                annotations += specialized_hints(kind, findings).values()
+
+
+def _kinds_in(annotation: Any, findings: Findings | None = None) -> abc.Iterator[Any]:
+    """Yield the parts of an annotation without their arguments, also from behind its aliases."""
+    parts = [annotation]
+    seen = []  # an alias may contain itself
+    for part in parts:  # the list grows during the loop
+        parts += typing.get_args(part)
+        kind = typing.get_origin(part) or part
+        yield kind
+        if is_alias(kind) and kind not in seen:
+            seen.append(kind)
+            parts.append(value_of(kind, findings))
+        elif isinstance(kind, typing.TypeVar) and kind not in seen:
+            seen.append(kind)
+            parts.append(limit_of(kind, findings))
+        elif isinstance(kind, typing.NewType):
+            parts.append(kind.__supertype__)

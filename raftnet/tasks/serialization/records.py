@@ -8,6 +8,7 @@ import typing
 from collections import abc
 from typing import Any
 
+from raftnet.input.dicts import FrozenDict
 from raftnet.tasks.serialization import hints, models
 from raftnet.tasks.serialization.classes import form_converter
 from raftnet.tasks.serialization.conversion import (
@@ -110,7 +111,7 @@ def record_converter(
 
     expected = f"an object with the fields {show(list(names))}"
     if record_class.is_typed_dict:
-        form = Form(write=dict, read=dict, json_types=dict, expected=expected)
+        form = Form(write=dict, read=dict, json_types=dict, expected=expected, similar=FrozenDict)
         return form_converter(dict, mode, form, convert_fields)
     form = Form(record_class.to_dict, record_class.from_dict, json_types=dict, expected=expected)
     return form_converter(record_class.kind, mode, form, convert_fields)

@@ -8,14 +8,15 @@ the converters of a call's arguments for one matching.
 import contextlib
 import functools
 import inspect
-import sys
 import typing
+import weakref
 from collections import abc
 from inspect import Parameter
 from types import FunctionType, NoneType
 from typing import Any, NamedTuple
 
-from raftnet.tasks.serialization import converters, hints, tagged, wrappers
+from raftnet.annotations import Findings, Scope, annotations_of, signature_of
+from raftnet.tasks.serialization import converters, hints, tagged, typingonly, wrappers
 from raftnet.tasks.serialization.conversion import Mode
 from raftnet.tasks.serialization.notes import TAGGED, Note
 from raftnet.tasks.serialization.plainjson import convert_untyped
@@ -44,6 +45,8 @@ _INTENDED_OPTIONS = {
     "group": "group",
     "dedup": "dedup",
 }
+# The result types of the functions that `result_annotation` has seen.
+_result_types: weakref.WeakKeyDictionary[Any, Any] = weakref.WeakKeyDictionary()
 
 
 class _Plan(NamedTuple):
@@ -94,6 +97,7 @@ class Signature:
     def __init__(self, function: abc.Callable[..., Any], name: str):
         self._function = function
         self.name = name
+        self._scope = _scope_of(function)  # now, before later definitions can take its names
         self._plans = functools.lru_cache(maxsize=256)(self._make_plans)
         self._result_converter = functools.cache(self._make_result_converter)
 
@@ -161,16 +165,34 @@ class Signature:
         return self._result_converter(READING_STORED)(data, None)  # a result has no note
 
     def unresolved(self) -> list[str]:
-        """Return the reasons why annotations cannot be evaluated, also in the fields of records."""
-        problems: list[str] = []
+        """Return a warning about each type that cannot be known, also in the fields of records."""
+        findings = Findings()
         with contextlib.suppress(TypeError, ValueError):  # a builtin without a signature
-            signature = hints.signature_of(self._function)
-            annotations = [parameter.annotation for parameter in signature.parameters.values()]
-            annotations.append(signature.return_annotation)
-            for annotation in annotations:
-                resolved = _resolve(self._function, annotation, problems)
-                hints.check_fields(resolved, problems, skipped=HANDLES.values())
-        return list(dict.fromkeys(problems))
+            signature = signature_of(self._function)
+            for parameter in signature.parameters.values():
+                self._survey(parameter.annotation, parameter.name, findings)
+            self._survey(signature.return_annotation, "return", findings)
+        warnings = [
+            f"an annotation cannot be resolved ({reason}), so its value must be plain JSON: "
+            "import or install its type"
+            for reason in findings.unknown.values()
+        ]
+        for error in dict.fromkeys(findings.errors):
+            warnings.append(f"an annotation cannot be evaluated ({error}): correct it")
+        return warnings
+
+    def forget_types(self) -> None:
+        """Evaluate the annotations again at their next use."""
+        self._plans.cache_clear()
+        self._result_converter.cache_clear()
+
+    def _survey(self, annotation: Any, key: str, findings: Findings) -> Any:
+        """Return the type of a parameter or of "return", and add all `findings` about it."""
+        if annotation is Parameter.empty:
+            return Any
+        evaluated = self._scope.evaluate(annotation, key, findings)
+        hints.survey(evaluated, findings, skipped=HANDLES.values())
+        return evaluated
 
     def _convert_each(
         self,
@@ -190,7 +212,7 @@ class Signature:
         return new_args, new_kwargs
 
     def _make_result_converter(self, mode: Mode) -> ValueConverter:
-        annotation = result_annotation(self._function)
+        annotation = _evaluate_result(self._function, self._scope)
         return value_converter(annotation, f"the result of {self.name}", mode)
 
     def _make_plans(self, mode: Mode, arg_count: int, *keywords: str) -> list[_Plan]:
@@ -198,7 +220,7 @@ class Signature:
 
         Raises TypeError if the function cannot take the call.
         """
-        signature = hints.signature_of(self._function)
+        signature = signature_of(self._function)
         matchings, direct = self._matchings(signature, mode, arg_count, keywords)
         plans = []
         for matching in matchings:
@@ -273,11 +295,7 @@ class Signature:
         def parameter_converter(name: str | None) -> ValueConverter:
             if name is None:  # the decorator consumes this argument
                 return value_converter(Any, f"an argument of the decorator of {self.name}", mode)
-            parameter = signature.parameters[name]
-            annotation = _resolve(self._function, parameter.annotation)
-            return value_converter(
-                annotation, f"the argument {name!r} of {self.name}", mode, parameter.default
-            )
+            return self._parameter_converter(signature.parameters[name], mode)
 
         argument_converters: list[tuple[Any, ValueConverter]] = []
         for position, name in enumerate(matching):
@@ -287,6 +305,24 @@ class Signature:
             argument_converters.append((keyword, parameter_converter(name)))
         return argument_converters
 
+    def _parameter_converter(self, parameter: Parameter, mode: Mode) -> ValueConverter:
+        subject = f"the argument {parameter.name!r} of {self.name}"
+        findings = Findings()
+        annotation = self._survey(parameter.annotation, parameter.name, findings)
+
+        def refuse(_value: Any, _note: Note | None) -> Any:
+            self.forget_types()  # a lazy import may succeed the next time
+            raise TypeError(
+                f"{subject}: its annotation cannot be evaluated ({findings.errors[0]}); correct it"
+            )
+
+        if findings.errors:
+            return refuse
+        convert = value_converter(annotation, subject, mode, parameter.default)
+        if mode.writing:
+            return typingonly.noting_imports(convert, findings)
+        return typingonly.checking_imports(convert, findings, subject)
+
     def _doubt(self, signature: inspect.Signature, given: set[str | None]) -> int:
         """Return how unlikely it is that a call has arguments for just the `given` parameters.
 
@@ -295,10 +331,11 @@ class Signature:
         """
         doubt = 0
         for name, parameter in signature.parameters.items():
-            annotation = _resolve(self._function, parameter.annotation)
+            findings = Findings()
+            annotation = self._survey(parameter.annotation, name, findings)
             read = converters.for_annotation(annotation, READING)
             is_annotated = read is not convert_untyped
-            if isinstance(read, converters.Unsupported):
+            if findings.errors or isinstance(read, converters.Unsupported):
                 if name in given:
                     doubt += 1
             elif name not in given and _is_required(parameter) and is_annotated:
@@ -350,25 +387,34 @@ def _is_required(parameter: Parameter) -> bool:
 
 def result_annotation(function: Any) -> Any:
     """Return the type of a callable's result, after awaiting it. An unknown type is Any."""
-    # Every step of a workflow calls this, so the common case has a shortcut: an ordinary function
-    # that returns None or a class. A decorator would have set an attribute such as __wrapped__.
+    # Every step of a workflow calls this, so an ordinary function has shortcuts. A decorator would
+    # have set an attribute such as __wrapped__.
     is_undecorated = type(function) is FunctionType and not vars(function)
-    if is_undecorated:
-        with contextlib.suppress(Exception):  # this evaluates annotations
-            annotation = function.__annotations__.get("return", Any)
-            if annotation is None:
-                return NoneType
-            if isinstance(annotation, type):
-                return annotation
+    if not is_undecorated:
+        return _evaluate_result(function, _scope_of(function))
+    if function in _result_types:
+        return _result_types[function]
+    annotation = annotations_of(function).get("return", Any)
+    if annotation is None:
+        return NoneType
+    if isinstance(annotation, type):
+        return annotation
+    _result_types[function] = _evaluate_result(function, _scope_of(function))
+    return _result_types[function]
 
+
+def _evaluate_result(function: Any, scope: Scope) -> Any:
     inner = _innermost(function)
     # Calling a class returns an instance of it. get_origin finds the class Page in Page[int].
     if isinstance(typing.get_origin(inner) or inner, type):
         return inner
     try:
-        annotation = _resolve(inner, hints.signature_of(inner).return_annotation)
+        annotation = signature_of(inner).return_annotation
     except TypeError, ValueError:  # a builtin without a signature
         return Any
+    if annotation is Parameter.empty:
+        return Any
+    annotation = scope.evaluate(annotation, "return")
     if annotation is typing.Self and inspect.ismethod(inner):
         if isinstance(inner.__self__, type):  # a class method
             return inner.__self__
@@ -387,14 +433,12 @@ def _innermost(function: Any) -> Any:
     return inner
 
 
-def _resolve(function: Any, annotation: Any, problems: list[str] | None = None) -> Any:
-    """Evaluate an annotation with the names of the module that defines the function."""
-    if annotation is Parameter.empty:
-        return Any
+def _scope_of(function: Any) -> Scope:
+    """Return the scope of the function that has the annotations of a callable."""
     inner = inspect.unwrap(_innermost(function))
-    module = sys.modules.get(getattr(inner, "__module__", ""))
-    module_names = getattr(inner, "__globals__", getattr(module, "__dict__", {}))
-    return hints.resolve(annotation, module_names, inner, problems)
+    if not inspect.isroutine(inner) and not isinstance(inner, type):
+        inner = inspect.unwrap(type(inner).__call__)
+    return Scope(inner)
 
 
 # The signature of a task whose arguments and result are plain JSON.

@@ -13,7 +13,7 @@ from collections import abc
 from inspect import Parameter
 from typing import Any
 
-from raftnet.tasks.serialization.hints import signature_of
+from raftnet.annotations import signature_of
 
 Matching = list[str | None]
 _POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
