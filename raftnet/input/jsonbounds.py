@@ -4,8 +4,8 @@ Python's parser stops only at the end of its stack, some 50,000 levels deep. Lat
 handle such a value: recursive functions fail, and `repr` takes quadratic time. A parsed value can
 also take 40 times the memory of its text. So the limits are checked on the text, before parsing.
 
-The check looks only at the text's *outline*: its brackets and commas outside of strings, with
-square brackets in place of curly ones. The outline of `{"a": [1, "]"]}` is `[[,]]`.
+The check looks only at the text's *outline*: its brackets, commas and colons outside of strings.
+An object is written like a list there, so the outline of `{"a": [1, "]"]}` is `[,[,]]`.
 """
 
 import functools
@@ -18,13 +18,20 @@ LEVELS_MAX = 1000  # how deeply lists and objects may be nested
 VALUE_LEVELS_MAX = 100  # the same in a task's argument or result, and in an event
 
 _BLOCK_BYTES = 64 * 1024  # the outline is made in blocks, so that it needs little memory
-_SQUARE_BRACKETS = bytes.maketrans(b"{}", b"[]")
-_NOT_PUNCTUATION = bytes(byte for byte in range(256) if byte not in b'"[]{},')
+_AS_LISTS = bytes.maketrans(b"{:}", b"[,]")
+_NOT_PUNCTUATION = bytes(byte for byte in range(256) if byte not in b'"[]{},:')
 _LEVEL_CHANGES = {ord("["): 1, ord("]"): -1}
 
 
 class JsonLimitError(ValueError):
     """A JSON text exceeds a limit. The message continues a sentence such as "the body ..."."""
+
+
+class TooManyValuesError(JsonLimitError):
+    """A JSON text has more than `values_max` values."""
+
+    def __init__(self, values_max: int) -> None:
+        super().__init__(f"has more than {values_max:,} values and names")
 
 
 def parse_json(
@@ -37,9 +44,12 @@ def parse_json(
     """Parse JSON as `json.loads` does with these options. Raises ValueError, which is a
     JsonLimitError if the text exceeds a limit.
 
-    `levels_max` limits the nesting: `[[1]]` has two levels. With None, only the stack limits it,
-    which suits a value that raftnet returns to the user's program without looking into it.
-    `values_max` limits the number of lists, objects and commas, which is about that of all values.
+    `levels_max` limits the nesting: `[[1]]` has two levels. `values_max` limits the number of
+    values and names inside the document, where an empty list or object counts twice. It must not
+    be less than `levels_max`.
+
+    With `levels_max=None`, nothing is checked in advance, and only the stack limits the nesting.
+    That suits a value which raftnet passes on to the user's program without looking into it.
     """
     if isinstance(data, str):
         text = data
@@ -67,12 +77,10 @@ def _check_limits(text: str, levels_max: int, values_max: int | None) -> None:
     level = 0
     value_count = 0
     for outline in _outline_blocks(text):
-        level = _level_after(outline.replace(b",", b""), level, levels_max)
+        level = _level_after(outline.translate(None, b","), level, levels_max)
         value_count += len(outline) - outline.count(b"]")
         if values_max is not None and value_count > values_max:
-            raise JsonLimitError(
-                f"has more than {values_max:,} lists, objects and commas: send fewer values"
-            )
+            raise TooManyValuesError(values_max)
 
 
 def _outline_blocks(text: str) -> Iterator[bytes]:
@@ -83,7 +91,7 @@ def _outline_blocks(text: str) -> Iterator[bytes]:
     is_in_string = False
     for start in range(0, len(data), _BLOCK_BYTES):
         block = data[start : start + _BLOCK_BYTES]
-        punctuation = block.translate(_SQUARE_BRACKETS, _NOT_PUNCTUATION)
+        punctuation = block.translate(_AS_LISTS, _NOT_PUNCTUATION)
         # Most strings are empty now. Removing them first is faster than splitting at them.
         pieces = punctuation.replace(b'""', b"").split(b'"')
         first_outside = 1 if is_in_string else 0

@@ -141,8 +141,9 @@ def _enqueue(queue, messages=None, priority=0, delay=0, ttl=0, dedup=None, json=
         bounded_milliseconds(keep, "keep", "ttl_ms_max")
     is_send = group is not None or keep
     if not priority and not delay and not ttl and dedup is None and not is_send:
+        count = len(data)       # the reader must not keep the messages in memory
         return (commands.encode_enqueue(queue_name(queue), data),
-                lambda _, result: list(read_ids(result, len(data))))
+                lambda _, result: list(read_ids(result, count)))
     arguments = (queue_name(queue), data, check_priority(priority),
                  bounded_milliseconds(delay, "delay", "delay_ms_max"),
                  bounded_milliseconds(ttl, "ttl", "ttl_ms_max"), check_dedup_ids(dedup, len(data)))

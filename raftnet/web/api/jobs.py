@@ -6,9 +6,10 @@ with `keep`, the cluster stores the job's result under a key that contains the q
 `call.names` has the path parameters, and `call.given` the query parameters.
 """
 
+from raftnet.input.jsonbounds import VALUE_LEVELS_MAX
 from raftnet.report.jsonforms import printable, text_object
 from raftnet.web.api import answers
-from raftnet.web.api.bodies import read_document
+from raftnet.web.api.bodies import parse_document, read_json_body
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import WAIT, read_id
 from raftnet.web.api.routes import Answer, Route
@@ -74,7 +75,7 @@ async def send_event(call: Call) -> Response:
     job_id = read_id(call.names["id"].decode(errors="replace"))
     if not call.request.body.strip():
         raise Problem(400, "the body is empty: send the event's value as JSON, or null")
-    await read_document(call)  # only to check that the body is JSON
+    await read_json_body(call, _check_event)
     # Ignore any Idempotency-Key: it covers only one command, and sending an event may take several.
     # So make `call.queue` use the plain client, instead of the one that is bound to that key.
     # A retry is safe anyway, because a job refuses a second event with the same name (409).
@@ -88,6 +89,11 @@ async def send_event(call: Call) -> Response:
             "already has an event with this name, or has stopped waiting for it",
         )
     return Response(204)
+
+
+def _check_event(body: bytes) -> None:
+    """Raise MalformedError unless the body is JSON that a workflow can receive."""
+    parse_document(body, VALUE_LEVELS_MAX)
 
 
 ROUTES = (

@@ -4,14 +4,15 @@ An *operation* is a JSON object such as {"dequeue": "jobs"}. Its *outcome* is it
 example a list of messages or a key's value.
 """
 
-import asyncio
+from collections.abc import Awaitable
+from functools import partial
 from typing import Any
 
 from raftnet.client.transactions import split_document
 from raftnet.client.values.messages import Message
 from raftnet.report.jsonforms import outcome_object
 from raftnet.web.api import answers, cors
-from raftnet.web.api.bodies import JSON_BYTES_MAX, SHORT_BYTES, read_document
+from raftnet.web.api.bodies import JSON_BYTES_MAX, parse_document, read_json_body
 from raftnet.web.api.call import Call
 from raftnet.web.api.envelopes import strip_envelopes
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, KEY_REUSED, Answer, Route
@@ -25,23 +26,23 @@ _ROW_BYTES = 24  # about the JSON of one message without its body
 async def execute(call: Call) -> Response:
     """Run the transaction in the JSON body, and return a result for each operation.
     client/transactions.py defines the format."""
-    operations, conditions = split_document(await read_document(call))
-    if isinstance(operations, list):  # `call.client.execute` reports parts of the wrong type
-        for number, operation in enumerate(operations, start=1):
-            if isinstance(operation, dict):
-                _check_operation(call, number, operation)
-    if len(call.request.body) <= SHORT_BYTES:
-        outcomes = await call.client.execute(operations, conditions)
-    else:
-        # Calling `client.execute` encodes the transaction, and awaiting its result sends it.
-        # Encoding a large one is slow, so that step runs in a thread.
-        sending = await asyncio.to_thread(call.client.execute, operations, conditions)
-        outcomes = await sending
+    sending = await read_json_body(call, partial(_encode_transaction, call))
+    outcomes = await sending
     for outcome in outcomes:
         strip_envelopes(_messages(outcome))  # removes the attributes that SQS stores with a body
     size_bytes = sum(map(_data_bytes, outcomes))
     # `answers.stored` sends the lambda's result as JSON. It builds a large one in a thread.
     return answers.stored(lambda: [outcome_object(outcome) for outcome in outcomes], size_bytes)
+
+
+def _encode_transaction(call: Call, body: bytes) -> Awaitable[list]:
+    """Check and encode the transaction in a body. Awaiting the result sends it."""
+    operations, conditions = split_document(parse_document(body))
+    if isinstance(operations, list):  # `call.client.execute` reports parts of the wrong type
+        for number, operation in enumerate(operations, start=1):
+            if isinstance(operation, dict):
+                _check_operation(call, number, operation)
+    return call.client.execute(operations, conditions)
 
 
 def _check_operation(call: Call, number: int, operation: dict) -> None:

@@ -25,7 +25,7 @@ from raftnet.report.jsonforms import (
 )
 from raftnet.report.textrows import description_rows
 from raftnet.web.api import answers, messages
-from raftnet.web.api.bodies import JSON_BYTES_MAX, read_document
+from raftnet.web.api.bodies import JSON_BYTES_MAX, parse_document, read_json_body
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import (
     AFTER,
@@ -45,6 +45,7 @@ from raftnet.wire.slots import subject_of_prefix
 _PAGE = 1_000  # queues fetched per request
 _DEFAULT_PEEK = 10  # default number of messages for `peek`
 _NAME_BYTES_MAX = WireConfig().queue_name_bytes_max
+_ESCAPED_NAME_LENGTH_MAX = len("\\xff") * _NAME_BYTES_MAX
 
 
 async def describe_queue(call: Call) -> Response:
@@ -68,13 +69,7 @@ def check_another(call: Call, name: object) -> None:
 
 async def configure_queue(call: Call) -> Response:
     """Change the settings that the body names, and return their new values."""
-    try:
-        document = await read_document(call)
-    except MalformedError as error:  # perhaps from `curl -T FILE`, which sends a PUT
-        raise MalformedError(
-            f"{error} (PUT changes the queue's settings; to enqueue a message, use POST)"
-        ) from error
-    settings = _read_settings(document)
+    settings = await read_json_body(call, _read_settings)
     # The client may have copied the dead-letter queue's name from a response, which escapes bytes
     # that are not UTF-8. To recognize such a name, this may read the current settings.
     await _unescape_dead_letter(call, settings)
@@ -86,14 +81,29 @@ async def configure_queue(call: Call) -> Response:
     return answers.document(settings_object(changed, name))
 
 
-def _read_settings(document: object) -> dict[str, Any]:
+def _read_settings(body: bytes) -> dict[str, Any]:
     """Convert a JSON body to keyword arguments for `Queue.configure`. The body may also use the
     field names that GET returns, such as `ttl_ms` instead of `ttl`."""
+    try:
+        document = parse_document(body)
+    except MalformedError as error:  # perhaps from `curl -T FILE`, which sends a PUT
+        raise MalformedError(
+            f"{error} (PUT changes the queue's settings; to enqueue a message, use POST)"
+        ) from error
     if not isinstance(document, JsonObject) or not document:
         raise MalformedError('expected a JSON object with settings, such as {"max_messages": 1000}')
     if document.twice is not None:  # the name of a member that the JSON object repeats
         raise MalformedError(f"{shown_json(document.twice)} is given twice")
-    return normalized(document)
+    settings = normalized(document)
+    for name, value in settings.items():
+        if not (name == "dead_letter" and _may_be_escaped_name(value)):
+            setting_value(name, value)  # raises now, so that no large value waits for the cluster
+    return settings
+
+
+def _may_be_escaped_name(value: object) -> bool:
+    """Return whether the value may be a queue's name with escapes, as a response shows it."""
+    return isinstance(value, str) and "\\x" in value and len(value) <= _ESCAPED_NAME_LENGTH_MAX
 
 
 async def _unescape_dead_letter(call: Call, settings: dict[str, Any]) -> None:
@@ -104,7 +114,7 @@ async def _unescape_dead_letter(call: Call, settings: dict[str, Any]) -> None:
     dead-letter queue, replace it with the real name.
     """
     given = settings.get("dead_letter")
-    if not isinstance(given, str) or "\\x" not in given:
+    if not _may_be_escaped_name(given):
         return
     name = call.queue.name
     current = (await call.service.client.queue(name).describe()).settings

@@ -66,7 +66,7 @@ class Events(QueueCase):
             ("a", b"", "or null"),
             ("a", b"{", "invalid JSON"),
             ("a", b"NaN", "float"),
-            ("a", b"[" * 100_000, "invalid JSON"),
+            ("a", b"[" * 100_000, "more than 100 levels"),
             ("%FF", b"1", "event's name"),
             ("a" * 250, b"1", "event's name"),
         ):
