@@ -195,10 +195,10 @@ class ReadFieldsTest(unittest.TestCase):
         for text in ("," * 2**19, '"' * 2**19, '\\",' * 2**18):
             body = json.dumps({"first": "\\", "a": text}).encode()
             self.assertEqual(read_fields(body).required("a", str), text)
-        with mock.patch("raftnet.web.sqs.fields.json") as parser:
+        with mock.patch("raftnet.input.jsonbounds._decoder") as parser:
             for value in (b"[],", b'"a",', b"1e-310,", b'"\\\\",'):
                 self.assertEqual(
                     self.code(read_fields, b'{"a": [' + value * 2**17 + b"0]}"),
                     "InvalidParameterValue",
                 )
-        parser.loads.assert_not_called()
+        parser.assert_not_called()
