@@ -19,6 +19,7 @@ from raftnet.celery.cluster import Cluster
 from raftnet.client import RaftnetError, RefusedError
 from raftnet.client.calls.retrying import may_heal
 from raftnet.client.core.process import halt_if_forked, this_process
+from raftnet.input.jsonbounds import parse_json
 from raftnet.wire.reservedkeys import CELERY_BINDING
 
 _LIFETIME_IN_LEASES = 4  # a temporary binding is renewed once per lease time
@@ -57,7 +58,7 @@ class Bindings:
         """Yield all bindings of an exchange, whichever process has declared them."""
         for key, _version, value in self._client.kv_list(self._key_prefix(exchange)):
             try:
-                yield Binding(**json.loads(value))
+                yield Binding(**parse_json(value))
             except TypeError, ValueError:
                 failures.warn("read a binding", f"delete the invalid key {key!r}")
 

@@ -21,6 +21,7 @@ from itertools import batched
 from typing import Any, NamedTuple
 
 from raftnet.client import Client, StateRefusedError, Status
+from raftnet.input.jsonbounds import parse_json
 
 Operation = dict[str, Any]  # of a transaction
 
@@ -185,7 +186,7 @@ class Chord:
             key = key_bytes.decode()
             self._versions[key] = version
             if key == self._state_key:
-                self._state = _State(**json.loads(value))
+                self._state = _State(**parse_json(value))
             else:
                 self._partial_counts[key] = int(value)
 

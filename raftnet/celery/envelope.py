@@ -13,9 +13,10 @@ from datetime import UTC, datetime
 from typing import Any
 
 from kombu.compression import compress
-from kombu.utils.json import dumps, loads
+from kombu.utils.json import dumps, object_hook
 
 from raftnet.config import MachineConfig, WireConfig
+from raftnet.input.jsonbounds import parse_json
 
 Envelope = dict[str, Any]
 
@@ -61,7 +62,7 @@ def _as_json(envelope: Envelope) -> bytes:
 
 def decode(data: bytes) -> Envelope:
     """Return the envelope in a message's body. Other data can raise any exception."""
-    return loads(data)
+    return parse_json(data.decode(), object_hook=object_hook)
 
 
 def delay_s(headers: dict[str, Any]) -> float:

@@ -5,10 +5,10 @@ raftnet's transport for Celery stores compact JSON that starts with the headers 
 is enough. The `body` field is never decoded, because it may be a pickle or contain secrets.
 """
 
-import json
 import re
 from typing import NamedTuple
 
+from raftnet.input.jsonbounds import parse_json
 from raftnet.report.jsonforms import Object
 from raftnet.report.queuefindings import shown
 
@@ -94,7 +94,7 @@ def _string_headers(data: bytes) -> dict[str, _Header]:
         position = match.end()
         if match["text"] is None:  # null, a boolean or a number
             continue
-        text = json.loads(f'"{match["text"]}"', strict=False)
+        text = parse_json(f'"{match["text"]}"', strict=False)
         is_cut = match["quote"] is None  # the closing quote is missing
         if is_cut:
             text = _HALF_OF_A_PAIR.sub("", text)  # the cut may have split a surrogate pair

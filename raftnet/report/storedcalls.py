@@ -8,6 +8,7 @@ import json
 import re
 from typing import Any, NamedTuple
 
+from raftnet.input.jsonbounds import parse_json
 from raftnet.report.celerycalls import celery_call
 from raftnet.report.queuefindings import shown
 from raftnet.report.tasknames import task_object
@@ -47,8 +48,8 @@ def stored_call(preview: bytes) -> StoredCall:
 def _call_fields(data: bytes) -> dict[str, Any] | None:
     """Return the fields of a complete call, or None for any other data."""
     try:
-        body = json.loads(data)
-    except ValueError, RecursionError:
+        body = parse_json(data)
+    except ValueError:
         return None
     if not isinstance(body, dict):
         return None

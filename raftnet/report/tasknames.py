@@ -1,7 +1,8 @@
 """The name of the task in a message's body, for listings."""
 
-import json
 import re
+
+from raftnet.input.jsonbounds import parse_json
 
 _TASK = re.compile(rb'\s{0,99}\{\s{0,99}"task"\s{0,99}:\s{0,99}("(?:[^"\\]|\\.){1,2000}+")')
 
@@ -13,7 +14,7 @@ def task_object(body: bytes) -> dict[str, str]:
     if match is None:
         return {}
     try:
-        name = json.loads(match[1].decode())
+        name = parse_json(match[1].decode())
     except ValueError:
         return {}
     if not name:

@@ -22,6 +22,7 @@ from collections.abc import Iterable, Mapping
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError
 from raftnet.input.dicts import DICTS
+from raftnet.input.jsonbounds import parse_json
 from raftnet.wire.reservedkeys import ZATT_PREFIX
 from raftnet.zatt import messagepack
 
@@ -157,8 +158,8 @@ def read_value(data: bytes) -> object:
         except MalformedError:
             return data
     try:
-        return json.loads(data)
-    except ValueError, RecursionError:
+        return parse_json(data, levels_max=None)
+    except ValueError:
         pass
     try:
         return data.decode()

@@ -30,6 +30,7 @@ from raftnet.client.values.storedsteps import Entries
 from raftnet.client.values.timelines import FAILING_MAX, UNREADABLE, excerpt, timeline
 from raftnet.client.values.unstarted import Unstarted
 from raftnet.errors import MalformedError, RefusedError
+from raftnet.input.jsonbounds import parse_json
 from raftnet.wire import reservedkeys
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.listings import Listed
@@ -97,7 +98,7 @@ def _read_parent_and_held(message: Listed, result: Details, local: str | None) -
     contains the parent's queue and id. For a job that is held until a database transaction commits,
     the key exists until that commit.
     """
-    key = json.loads(message.message)["parent"]
+    key = parse_json(message.message)["parent"]
     match = _PARENT.fullmatch(key)  # QUEUE/steps/ID/...
     if match:
         parent_queue, parent_id = match.groups()
@@ -185,7 +186,7 @@ def progress_of(jobs: list[JobKeys], local: str | None = None) -> Steps[dict[Job
     reports = {}
     for job in jobs:
         with contextlib.suppress(*UNREADABLE):  # the job has no report, or an invalid one
-            value = json.loads(values[to_bytes(job.progress)])["value"]
+            value = parse_json(values[to_bytes(job.progress)])["value"]
             reports[job] = excerpt(json.dumps(value, ensure_ascii=False), _PROGRESS_LENGTH)
     return reports
 

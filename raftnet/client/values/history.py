@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from raftnet.client.values.storedsteps import Entries
 from raftnet.client.values.timelines import UNREADABLE, excerpt, timeline
+from raftnet.input.jsonbounds import parse_json
 from raftnet.wire.reservedkeys import HISTORY
 
 MESSAGE_BYTES = 300  # a record has this much of the start of its message
@@ -147,7 +148,7 @@ def text_of(value: bytes) -> bytes:
 def decode_records(text: bytes) -> list[Record]:
     """Return the records in the JSON of a batch, or an empty list if it is damaged."""
     try:
-        return [_decode_record(fields) for fields in json.loads(text)]
+        return [_decode_record(fields) for fields in parse_json(text)]
     except UNREADABLE:
         return []
 

@@ -3,12 +3,12 @@
 In a signature, `json: object = ...` means "not given", because None is valid JSON.
 """
 
-import json
 from collections.abc import Iterable, Mapping
 from typing import Any
 
 from raftnet.client.values.arguments import TEXT_TYPES, several
 from raftnet.errors import MalformedError
+from raftnet.input.jsonbounds import JsonLimitError, parse_json
 from raftnet.input.jsontext import write_json
 
 
@@ -61,6 +61,8 @@ def messages_or_json(given: Any, values: Any) -> Any:
 def read_json(data: bytes, what: str) -> Any:
     """Decode JSON. `what` names the data in the MalformedError."""
     try:
-        return json.loads(data)
-    except (ValueError, RecursionError) as error:
+        return parse_json(data, levels_max=None)
+    except JsonLimitError as error:
+        raise MalformedError(f"{what} {error}") from error
+    except ValueError as error:
         raise MalformedError(f"{what} is not valid JSON: {error}") from error

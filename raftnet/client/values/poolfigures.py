@@ -7,7 +7,6 @@ Any client may have written such a key, so `decode` checks every type. Times in 
 from its write, and a node knows the age of the key, so the clocks of the machines need not agree.
 """
 
-import json
 import math
 import re
 from collections import Counter
@@ -15,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 from raftnet.client.values.tracebacks import failure_in
+from raftnet.input.jsonbounds import parse_json
 from raftnet.wire.surveys import POOL_FOLDER
 
 OUTCOMES = ("done", "failed", "retry", "waiting", "cancelled", "interrupted")
@@ -237,13 +237,13 @@ def decode(key: bytes, value: bytes, age_s: float) -> Record | None:
     queue_name, _, pool_id = key.rpartition(POOL_FOLDER)
     queue = queue_name.decode(errors="surrogateescape")
     try:
-        fields = json.loads(value)
+        fields = parse_json(value)
         pool = _decode_pool(fields, queue, pool_id.decode(), age_s)
         tasks = {
             _text(task): _decode_task(task_fields, age_s)
             for task, task_fields in fields["tasks"].items()
         }
-    except ValueError, LookupError, TypeError, AttributeError, RecursionError:
+    except ValueError, LookupError, TypeError, AttributeError:
         return None
     return Record(queue, pool, tasks)
 

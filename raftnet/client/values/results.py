@@ -1,6 +1,5 @@
 """The results of jobs: as a consumer sends them, and as the submitter reads them."""
 
-import json
 from collections.abc import Callable
 from typing import Any, NamedTuple, NoReturn
 
@@ -9,6 +8,7 @@ from raftnet.client.values.endings import reason_of
 from raftnet.client.values.payloads import json_data
 from raftnet.config import WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
+from raftnet.input.jsonbounds import parse_json
 from raftnet.wire import jobs
 from raftnet.wire.commands import Status
 from raftnet.wire.listings import Listed
@@ -149,10 +149,9 @@ def read_result(data: bytes, parse_float: ParseFloat = None) -> Any:
     as for `json.loads`; by default, numbers with a fraction become floats.
     """
     try:
-        return json.loads(
-            data.decode("utf-8", "surrogatepass"), parse_constant=_refuse, parse_float=parse_float
-        )
-    except ValueError, RecursionError:
+        text = data.decode("utf-8", "surrogatepass")
+        return parse_json(text, levels_max=None, parse_constant=_refuse, parse_float=parse_float)
+    except ValueError:
         return data.decode("utf-8", "surrogateescape") or None
 
 

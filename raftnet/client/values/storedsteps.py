@@ -8,11 +8,11 @@ and its end, the *tail*, in the head.
 A *gather* is a step that starts *child* jobs and collects their results.
 """
 
-import json
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 from raftnet.config import WireConfig
+from raftnet.input.jsonbounds import parse_json
 from raftnet.wire.reservedkeys import JobKeys
 
 KEPT_S = 90 * 86_400
@@ -53,7 +53,7 @@ class Head(NamedTuple):
             lines = (self._joined_parts(listing) + self.tail).splitlines()
         entries: Entries = {}
         for line in lines:
-            changes = json.loads(line)
+            changes = parse_json(line, levels_max=None)  # a child job's result can have any depth
             if type(changes) is not dict:
                 raise ValueError("they are not a JSON object")
             update(entries, changes)

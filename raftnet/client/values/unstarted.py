@@ -1,10 +1,10 @@
 """The record of a job that workers could not start, in the key `QUEUE/unstarted/ID`."""
 
-import json
 import time
 from typing import NamedTuple
 
 from raftnet.client.values.messages import KeyItem
+from raftnet.input.jsonbounds import parse_json
 
 
 class Unstarted(NamedTuple):
@@ -24,9 +24,9 @@ class Unstarted(NamedTuple):
         if item is None:
             return cls()
         try:
-            fields = json.loads(item.value)
+            fields = parse_json(item.value)
             return cls(int(fields["deliveries"]), str(fields["reason"]), float(fields["until"]))
-        except ValueError, TypeError, LookupError, OverflowError, RecursionError:
+        except ValueError, TypeError, LookupError, OverflowError:
             return cls()
 
     @property

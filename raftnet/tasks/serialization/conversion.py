@@ -18,8 +18,10 @@ import reprlib
 from collections import abc
 from typing import Any, Final, NamedTuple
 
+from raftnet.input.jsonbounds import VALUE_LEVELS_MAX
+
 # The limit is fixed, so that a worker's stack has room for any value that was enqueued.
-DEPTH_MAX = 100
+DEPTH_MAX = VALUE_LEVELS_MAX
 _SHOWN_KEYS_MAX = 8  # in the path that an error shows
 
 

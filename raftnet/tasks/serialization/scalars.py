@@ -5,8 +5,6 @@ write, and that raftnet only reads.
 """
 
 import base64
-import functools
-import json
 import re
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
@@ -17,6 +15,8 @@ from pathlib import Path, PurePath
 from typing import Any, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
+
+from raftnet.input.jsonbounds import parse_json
 
 
 class Form(NamedTuple):
@@ -45,14 +45,8 @@ class JsonNumber(float):
 
 
 def loads(text: str | bytes) -> Any:
-    """Parse JSON, and keep the digits of its numbers."""
-    # A new decoder for each call would take longer than parsing a job's message.
-    return json.loads(text, cls=_shared_decoder)  # type: ignore[arg-type]
-
-
-@functools.cache
-def _shared_decoder() -> json.JSONDecoder:
-    return json.JSONDecoder(parse_float=parse_float)
+    """Parse JSON, and keep the digits of its numbers. Raises ValueError."""
+    return parse_json(text, parse_float=parse_float)
 
 
 def parse_float(text: str) -> float:

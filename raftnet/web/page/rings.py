@@ -29,6 +29,7 @@ from typing import BinaryIO, NamedTuple, Self
 
 import raftnet
 from raftnet import IS_CHECKOUT
+from raftnet.input.jsonbounds import parse_json
 from raftnet.storage.defaultpaths import PARENT_NAME, directory_name, installed_parent
 
 try:
@@ -338,7 +339,7 @@ class Rings:
             start + _EVENTS_LENGTH.size : start + _EVENTS_LENGTH.size + min(length, _EVENTS_BYTES)
         ]
         try:
-            events = json.loads(text)
+            events = parse_json(text)
         except ValueError:
             return []
         if not isinstance(events, list):
