@@ -45,6 +45,19 @@ class Stored(NamedTuple):
         return {name: data.decode("utf-8", "backslashreplace") for name, data in fields.items()}
 
 
+def bare_traceback(error: BaseException) -> str:
+    """Return a traceback with only the frames and the exception's type. Unlike the module
+    `traceback`, this imports nothing, so it also works when no file descriptor is free."""
+    lines = ["Traceback (most recent call last):"]
+    entry = error.__traceback__
+    while entry is not None:
+        code = entry.tb_frame.f_code
+        lines.append(f'  File "{code.co_filename}", line {entry.tb_lineno}, in {code.co_name}')
+        entry = entry.tb_next
+    lines.append(type(error).__qualname__)
+    return "\n".join(lines) + "\n"
+
+
 def _without_texts(trace: bytes) -> bytes:
     """Return only the headings, frames and exception types of a formatted traceback."""
     kept = []

@@ -7,10 +7,20 @@ contain none of a job's data.
 import functools
 from traceback import TracebackException
 
+from raftnet.client.values.tracebacks import bare_traceback
+
 
 def format_twice(error: BaseException) -> tuple[str, str]:
     """Return the full traceback, and the same with only the type of each exception. That leaves out
     the texts, the notes, and the input that a SyntaxError quotes."""
+    try:
+        return _format_twice(error)
+    except OSError:  # the job has left no file descriptor free
+        bare = bare_traceback(error)
+        return bare, bare
+
+
+def _format_twice(error: BaseException) -> tuple[str, str]:
     summary = TracebackException.from_exception(error, compact=True)
     trace = "".join(summary.format())
 
