@@ -69,6 +69,17 @@ class SendTest(CommandLineCase):
         self.assertIn("single quotes around the value", self.send("paid", '{"a":', "1}")[2])
         self.assertEqual(self.send("paid"), (0, "", ""))
 
+    def test_an_event_beyond_100_levels_is_refused(self):
+        for text in "[" * 101 + "]" * 101, "[" * 1_000_000:
+            self.assertEqual(
+                self.send("paid", "-", given=text.encode()),
+                (2, "", "mqclient: the event is nested more than 100 levels deep: flatten it\n"),
+            )
+        deepest = "[" * 100 + "1" + "]" * 100
+        self.assertEqual(self.send("paid", deepest), (0, "", ""))
+        self.testing.run()
+        self.assertEqual(self.job.result(), deepest)
+
     def test_a_mistyped_name_gets_a_note(self):
         self.job = self.waiting_job("paid\x1b\u202e")
         self.assert_says(self.send("payed"), 0, r'waits for the event "paid\x1b\u202e"')

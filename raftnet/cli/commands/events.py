@@ -22,6 +22,7 @@ from raftnet.client.values.timelines import excerpt
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
 from raftnet.input.bounded import InputLimit
+from raftnet.input.jsonbounds import VALUE_LEVELS_MAX, JsonLimitError
 from raftnet.input.jsontext import read_json
 from raftnet.input.shellwords import queue_option
 from raftnet.report.jobtexts import waits_text
@@ -82,12 +83,14 @@ def send(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 def _json_given(text: str) -> bytes:
     """Return the event's value: `text`, or stdin if that is "-".
 
-    Raise MalformedError if the value is not JSON.
+    Raise MalformedError if the value is not JSON, or is nested too deeply.
     """
     data = value_given(text, _VALUE_LIMIT)
     try:
-        read_json(data)
+        read_json(data, levels_max=VALUE_LEVELS_MAX)
     except MalformedError as error:
+        if isinstance(error.__cause__, JsonLimitError):  # the advice on syntax would mislead
+            raise MalformedError(f"the event {error.__cause__}") from error
         raise MalformedError(
             f"the event's value is {error} (write it as in '\"yes\"' or "
             "'{\"amount\": 20}', or omit it to send null)"

@@ -15,10 +15,10 @@ from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Command, Question, Steps
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.arguments import check_callback, flag
-from raftnet.client.values.checks import check_ids, message_data, milliseconds
+from raftnet.client.values.checks import check_ids, milliseconds
+from raftnet.client.values.events import event_data
 from raftnet.client.values.messages import KeyItem
 from raftnet.client.values.options import Delay, Tag
-from raftnet.client.values.payloads import json_data, read_json
 from raftnet.client.values.results import (
     JobOutcome,
     JobProgress,
@@ -199,14 +199,7 @@ class JobBase:
         A value that is bytes must be JSON already. Any other value is converted to JSON. `nonce` is
         a random text. If the job has no inbox key yet, `nonce` becomes the new inbox's unique id.
         """
-        # `json_data(None, x)` encodes x as JSON, and raises MalformedError if that is impossible.
-        if isinstance(value, bytes):
-            data = message_data(value, "event")
-        else:
-            data = message_data(json_data(None, value), "event")
-        if data is value:  # the value was bytes, which `message_data` returns unchanged
-            # Only a check: decoding refuses invalid JSON, and encoding it again refuses NaN.
-            json_data(None, read_json(data, "the event"))
+        data = event_data(value)
         return workflows.send_event(
             self._client._caller, JobKeys(self._queue, self.id), name, data, nonce
         )

@@ -19,6 +19,7 @@ from decimal import Decimal
 from typing import Any
 from zoneinfo import ZoneInfoNotFoundError
 
+from raftnet.client.values.events import NOTES_FIELD
 from raftnet.input.dicts import DICTS, FrozenDict
 from raftnet.tasks.serialization.contents import (
     ATOMS,
@@ -32,7 +33,7 @@ from raftnet.tasks.serialization.contents import (
 from raftnet.tasks.serialization.scalars import in_zone
 
 Note = dict[str, Any]
-FIELD = "raftnet_notes"  # the field of a message or an event that has the notes
+FIELD = NOTES_FIELD  # the field of a message or an event that has the notes
 # The whole note of a call or event whose JSON has tags (`tagged.py`). It is sent as a bare word.
 TAGGED: Note = {"tagged": True}
 _PACKED_TAGGED = "tagged"
