@@ -11,13 +11,15 @@ import sys
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 
+from raftnet.config import MIB
 from raftnet.errors import RaftnetError, os_error_text
+from raftnet.input.bounded import InputLimit, InputTooLargeError, read_file
 from raftnet.security.generating import make_key_pair, write_private
 from raftnet.security.tls import server_context
 from raftnet.termination import cleanup_before_termination
 from raftnet.web.auth.crosssite import ALLOW, name_of
 
-_FILE_BYTES_MAX = 1024 * 1024
+FILE_LIMIT = InputLimit(MIB, "a certificate or key", "replace it with the right PEM file")
 _NAME = re.compile(r"[a-z0-9_-]+(\.[a-z0-9_-]+)*")
 _WILDCARD_ADDRESSES = ("0.0.0.0", "::")
 _SIOCGIFADDR = 0x8915  # Linux: the IPv4 address of an interface
@@ -122,17 +124,13 @@ def _der_time(text: bytes) -> datetime:
     return datetime.strptime(text.decode(), "%Y%m%d%H%M%SZ").replace(tzinfo=UTC)
 
 
-def read_file(path: str) -> bytes:
-    """Return the contents of a certificate or key file. Raises OSError."""
-    with open(path, "rb") as file:
-        return file.read(_FILE_BYTES_MAX)
-
-
 def _read_pem(path: str, label: str) -> bytes:
     """Return the contents of a PEM file. Raises RaftnetError unless it has a complete block with
     this label, such as CERTIFICATE."""
     try:
-        data = read_file(path)
+        data = read_file(path, FILE_LIMIT)
+    except InputTooLargeError as error:
+        raise RaftnetError(f"{path!r}: {error}") from error
     except OSError as error:
         raise RaftnetError(
             f"cannot read {path!r}: {os_error_text(error)}; --https needs both "

@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Iterable
 
 from raftnet.errors import RaftnetError
+from raftnet.input.bounded import InputTooLargeError, read_file
 from raftnet.input.redaction import hide_tokens
 from raftnet.web import certificates
 from raftnet.web.http.connection import Connection
@@ -88,8 +89,8 @@ class ServedCertificate:
         """Return the contents of the certificate and the key; b"" for an unreadable file."""
         contents = [b"", b""]
         for index, path in enumerate(self._paths):
-            with contextlib.suppress(OSError):  # a load reports it
-                contents[index] = certificates.read_file(path)
+            with contextlib.suppress(OSError, InputTooLargeError):  # a load reports it
+                contents[index] = read_file(path, certificates.FILE_LIMIT)
         return contents
 
     def _load(self) -> None:

@@ -12,10 +12,11 @@ from unittest import mock
 
 from raftnet.cli.lines import lineinput
 from raftnet.config import KIB, MIB
-from raftnet.errors import MalformedError
+from raftnet.errors import MalformedError, RaftnetError
 from raftnet.input.bounded import InputLimit, InputTooLargeError, read_bounded
 from raftnet.security.secret import read_secret
 from raftnet.server.configfile import read_settings
+from raftnet.web.certificates import read_context
 from raftnet.zatt import persist, settings
 from tests.cli.commandlines import CommandLineCase
 from tools import encode
@@ -147,6 +148,11 @@ class NamedFilesTest(unittest.TestCase):
     def test_a_secret_file(self):
         with self.assertRaisesRegex(MalformedError, "large': the input is larger than 64 KiB"):
             read_secret(self.path)
+
+    def test_a_certificate(self):
+        os.rename(self.path, os.path.join(self.folder, "cert.pem"))
+        with self.assertRaisesRegex(RaftnetError, "cert.pem': the input is larger than 1 MiB"):
+            read_context(self.folder)
 
     @needs_dev_zero
     def test_a_device_in_a_directory_of_zatt(self):

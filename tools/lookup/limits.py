@@ -10,7 +10,7 @@ from raftnet.server import configfile
 from raftnet.tasks import calls
 from raftnet.tasks.serialization.conversion import DEPTH_MAX
 from raftnet.tasks.workflows.parts import TOTAL_BYTES_MAX
-from raftnet.web import idempotency
+from raftnet.web import certificates, idempotency
 from raftnet.web.api import bodies, enqueueing
 from raftnet.web.auth.callers import CALLERS_MAX
 from raftnet.web.http.limits import Limits
@@ -82,6 +82,7 @@ _TABLES: dict[str, dict[str, int | str]] = {
         "the JSON that `execute` reads": limit_text(execute.FILE_LIMIT.bytes_max),
         "a configuration file": limit_text(configfile.FILE_LIMIT.bytes_max),
         "a secret file": limit_text(secret.FILE_LIMIT.bytes_max),
+        "a certificate or key of `--https`": limit_text(certificates.FILE_LIMIT.bytes_max),
     },
     "http": {
         "the request line and the headers together": limit_text(_HTTP.head_bytes_max),
