@@ -486,6 +486,31 @@ class ProjectTest(ProjectCase):
         self.assertEqual([job.result(0) for job in jobs[1::2]], [False] * 2)
         self.assertIn("so it is rolled back", ended.stderr)
 
+    @unittest.skipIf(sys.version_info < (3, 15), "needs lazy imports")
+    def test_a_task_module_that_only_a_view_imports_lazily_is_allowed(self):
+        self.write("site_urls.py", "lazy import site_views")
+        self.write("site_views.py", "lazy from site_mail import send")
+        self.write("site_mail.py", "send = None")
+        program = (
+            "import django; from django.conf import settings\n"
+            "settings.configure(ROOT_URLCONF='site_urls'); django.setup()\n"
+            "from raftnet.tasks.integrations import projects\n"
+            "projects.check_module('site_mail.send', [], 'default')"
+        )
+        self.python("-c", program)
+
+    def test_an_error_is_recorded_when_no_descriptor_is_free(self):
+        program = (
+            "import os, resource; from raftnet.tasks.integrations import records\n"
+            "resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64)); record = {'errors': []}\n"
+            "try:\n"
+            "    while True: os.dup(1)\n"
+            "except OSError as error:\n"
+            "    records.note_error(record, error)\n"
+            "print(record['errors'][0]['traceback'])"
+        )
+        self.assertRegex(self.python("-c", program).stdout, r"(?s)line 4, in <module>.*OSError")
+
     @unittest.skipIf(django.VERSION >= (6,), "Django 6 needs no django-tasks")
     def test_an_old_django_tasks_is_named(self):
         self.assertIn(
