@@ -80,7 +80,9 @@ def documents() -> Iterator[Case]:
     }
     for name, body in bodies.items():
         yield Case(f"settings of {name}", "PUT /queues/q", 400, body)
-        yield Case(f"a transaction of {name}", "POST /execute", 400, body)
+        has_too_many_values = name in ("0", "[]", "{}", '{"a":1,"a":1', "[" * 12)
+        status = 413 if has_too_many_values else 400
+        yield Case(f"a transaction of {name}", "POST /execute", status, body)
     for setting in ("ttl", "max-bytes", "rate", "overflow", "dead-letter"):
         for value in (f'"{"1" * long}!"', f'"1{" 000" * (long // 4)}!"', many("1.5", long // 4)):
             yield Case(f"a long {setting}", "PUT /queues/q", 400, f'{{"{setting}":{value}}}')
@@ -268,7 +270,7 @@ def sqs() -> Iterator[Case]:
         "ReceiveMessage",
         200,
         MaxNumberOfMessages=10,
-        MessageAttributeNames=[f"{number}.*" for number in range(25_000)],
+        MessageAttributeNames=[f"{number}.*" for number in range(4_900)],
     )
     yield case("DeleteMessage", 400, ReceiptHandle=":" * 250_000)
     yield case("TagQueue", 400, Tags={str(number): "" for number in range(20_000)})

@@ -7,9 +7,10 @@ with `keep`, the cluster stores the job's result under a key that contains the q
 """
 
 from raftnet.input.jsonbounds import VALUE_LEVELS_MAX
+from raftnet.input.jsontext import read_json
 from raftnet.report.jsonforms import printable, text_object
 from raftnet.web.api import answers
-from raftnet.web.api.bodies import parse_document, read_json_body
+from raftnet.web.api.bodies import read_json_body
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import WAIT, read_id
 from raftnet.web.api.routes import Answer, Route
@@ -93,7 +94,7 @@ async def send_event(call: Call) -> Response:
 
 def _check_event(body: bytes) -> None:
     """Raise MalformedError unless the body is JSON that a workflow can receive."""
-    parse_document(body, VALUE_LEVELS_MAX)
+    read_json(body, levels_max=VALUE_LEVELS_MAX)
 
 
 ROUTES = (

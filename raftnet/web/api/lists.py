@@ -8,11 +8,13 @@ from collections.abc import Awaitable
 from functools import partial
 from typing import Any
 
-from raftnet.client.transactions import split_document
+from raftnet.client.transactions import json_object, split_document
 from raftnet.client.values.messages import Message
+from raftnet.input.jsonbounds import TooManyValuesError
+from raftnet.input.jsontext import read_json
 from raftnet.report.jsonforms import outcome_object
 from raftnet.web.api import answers, cors
-from raftnet.web.api.bodies import JSON_BYTES_MAX, parse_document, read_json_body
+from raftnet.web.api.bodies import JSON_BYTES_MAX, read_json_body
 from raftnet.web.api.call import Call
 from raftnet.web.api.envelopes import strip_envelopes
 from raftnet.web.api.routes import IDEMPOTENCY_KEY, KEY_REUSED, Answer, Route
@@ -20,6 +22,7 @@ from raftnet.web.api.schemas import as_json, listed, ref
 from raftnet.web.http.messages import Problem, Response
 from raftnet.wire.kvcommands import KvItem
 
+VALUES_MAX = 1_100_000  # more than fit into a request to the cluster, where each takes two bytes
 _ROW_BYTES = 24  # about the JSON of one message without its body
 
 
@@ -37,7 +40,11 @@ async def execute(call: Call) -> Response:
 
 def _encode_transaction(call: Call, body: bytes) -> Awaitable[list]:
     """Check and encode the transaction in a body. Awaiting the result sends it."""
-    operations, conditions = split_document(parse_document(body))
+    try:
+        document = read_json(body, json_object, values_max=VALUES_MAX)
+    except TooManyValuesError as error:
+        raise Problem(413, f"the JSON {error}: split it into several requests") from None
+    operations, conditions = split_document(document)
     if isinstance(operations, list):  # `call.client.execute` reports parts of the wrong type
         for number, operation in enumerate(operations, start=1):
             if isinstance(operation, dict):

@@ -11,12 +11,14 @@ from typing import Any
 
 from raftnet.client.aio.shardmap import queues_page, shard_of
 from raftnet.client.calls import queues as calls
-from raftnet.client.transactions import JsonObject
+from raftnet.client.transactions import JsonObject, json_object
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.settings import normalized, setting_value
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError
+from raftnet.input.jsonbounds import TooManyValuesError
 from raftnet.input.jsonquoting import shown_json
+from raftnet.input.jsontext import read_json
 from raftnet.report.jsonforms import (
     description_object,
     listed_object,
@@ -25,7 +27,7 @@ from raftnet.report.jsonforms import (
 )
 from raftnet.report.textrows import description_rows
 from raftnet.web.api import answers, messages
-from raftnet.web.api.bodies import JSON_BYTES_MAX, parse_document, read_json_body
+from raftnet.web.api.bodies import JSON_BYTES_MAX, read_json_body
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import (
     AFTER,
@@ -45,6 +47,9 @@ from raftnet.wire.slots import subject_of_prefix
 _PAGE = 1_000  # queues fetched per request
 _DEFAULT_PEEK = 10  # default number of messages for `peek`
 _NAME_BYTES_MAX = WireConfig().queue_name_bytes_max
+_SETTINGS_VALUES_MAX = 1_000  # far more than there are settings
+# For `curl -T FILE`, which sends a PUT.
+_PUT_HINT = "PUT changes the queue's settings; to enqueue a message, use POST"
 _ESCAPED_NAME_LENGTH_MAX = len("\\xff") * _NAME_BYTES_MAX
 
 
@@ -85,11 +90,11 @@ def _read_settings(body: bytes) -> dict[str, Any]:
     """Convert a JSON body to keyword arguments for `Queue.configure`. The body may also use the
     field names that GET returns, such as `ttl_ms` instead of `ttl`."""
     try:
-        document = parse_document(body)
-    except MalformedError as error:  # perhaps from `curl -T FILE`, which sends a PUT
-        raise MalformedError(
-            f"{error} (PUT changes the queue's settings; to enqueue a message, use POST)"
-        ) from error
+        document = read_json(body, json_object, values_max=_SETTINGS_VALUES_MAX)
+    except TooManyValuesError as error:
+        raise MalformedError(f"the JSON {error} ({_PUT_HINT})") from error
+    except MalformedError as error:
+        raise MalformedError(f"{error} ({_PUT_HINT})") from error
     if not isinstance(document, JsonObject) or not document:
         raise MalformedError('expected a JSON object with settings, such as {"max_messages": 1000}')
     if document.twice is not None:  # the name of a member that the JSON object repeats

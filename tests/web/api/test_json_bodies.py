@@ -13,7 +13,7 @@ from unittest import mock
 from raftnet.client import AsyncClient
 from raftnet.client.transactions import JsonObject
 from raftnet.errors import MalformedError
-from raftnet.web.api import bodies
+from raftnet.web.api import bodies, lists
 from raftnet.web.http.messages import Request
 from raftnet.web.sqs import fields
 from tests.web.api.asking import LIMIT_S
@@ -28,12 +28,12 @@ def nested(levels: int) -> str:
 
 class Limits(SqsCase):
     async def test_each_route_names_the_limit_that_a_body_exceeds(self):
-        too_many = "[" + "0," * bodies.JSON_VALUES_MAX + "0]"
+        too_many = "[" + "0," * lists.VALUES_MAX + "0]"
         for method, path, body, status, words in (
             ("POST", "/execute", nested(1_001), 400, "more than 1,000 levels"),
             ("PUT", "/queues/q", nested(32_000), 400, "more than 1,000 levels"),
             ("POST", "/execute", too_many, 413, "more than 1,100,000 values"),
-            ("PUT", "/queues/q", too_many, 413, "more than 1,100,000 values"),
+            ("PUT", "/queues/q", str([0] * 1_001), 400, "more than 1,000 values"),
         ):
             with self.subTest(path=path, words=words):
                 answer = await self.ask(method, path, body)
