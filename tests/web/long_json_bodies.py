@@ -143,9 +143,9 @@ class TestJsonBodies(unittest.TestCase):
     def setUpClass(cls):
         cls.cluster = cls.enterClassContext(LocalCluster(1)).start()
         with Client(cls.cluster.addresses) as client:
-            client.queue("s").enqueue_batch(["x"] * 1_000)
             for value in (DEEP, *dict(shapes(MIB)).values()):
                 client.queue("d").enqueue(f'{{"task":"t","args":[{value}]}}')
+            client.queue("s").enqueue_batch(["x"] * 1_000)
 
     def ask(self, web: Web, case: Case) -> int:
         """Send a request, check that its answer is clear, and return the status."""

@@ -5,15 +5,17 @@ from raftnet.cli.lines.lineinput import SKIPPED_LINE_BYTES_MAX
 from raftnet.client.values.results import RESULT_BYTES_MAX
 from raftnet.config import Config
 from raftnet.input.bounded import limit_text
+from raftnet.input.jsonbounds import LEVELS_MAX
 from raftnet.security import secret
 from raftnet.server import configfile
 from raftnet.tasks import calls
 from raftnet.tasks.serialization.conversion import DEPTH_MAX
 from raftnet.tasks.workflows.parts import TOTAL_BYTES_MAX
 from raftnet.web import certificates, idempotency
-from raftnet.web.api import bodies, enqueueing
+from raftnet.web.api import bodies, enqueueing, lists, queues
 from raftnet.web.auth.callers import CALLERS_MAX
 from raftnet.web.http.limits import Limits
+from raftnet.web.sqs import fields
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.tokens import TOKENS_MAX
 from tools.lookup import markdown
@@ -66,6 +68,7 @@ _TABLES: dict[str, dict[str, int | str]] = {
         "their total size": limit_text(_WIRE.result_bytes_max),
         "operations of a transaction": _MACHINE.execute_operations_max,
         "conditions of a transaction": _MACHINE.conditions_max,
+        "levels of nesting in a transaction that is given as JSON": LEVELS_MAX,
         "ids in one request to cancel or promote": _MACHINE.ids_per_command_max,
         "copies that one request makes through topics": _MACHINE.copies_per_request_max,
     },
@@ -88,6 +91,10 @@ _TABLES: dict[str, dict[str, int | str]] = {
         "the request line and the headers together": limit_text(_HTTP.head_bytes_max),
         "headers": _HTTP.headers_max,
         "a JSON body": limit_text(bodies.JSON_BYTES_MAX),
+        "values and names in it": lists.VALUES_MAX,
+        "the same, in a queue's settings": queues.SETTINGS_VALUES_MAX,
+        "values and names in an SQS request": fields.VALUES_MAX,
+        "characters in its strings": fields.CHARACTERS_MAX,
         "a body with `lines`": limit_text(enqueueing.LINES_BYTES_MAX),
         "the same, with an Idempotency-Key": limit_text(_WIRE.request_bytes_max),
         "lines in such a body": enqueueing.LINES_MAX,

@@ -21,6 +21,7 @@ from zoneinfo import ZoneInfoNotFoundError
 
 from raftnet.client.values.events import NOTES_FIELD
 from raftnet.input.dicts import DICTS, FrozenDict
+from raftnet.input.jsonbounds import parse_json
 from raftnet.tasks.serialization.contents import (
     ATOMS,
     COLLECTIONS,
@@ -335,9 +336,9 @@ def unpack(data: Any) -> Note:
         return TAGGED.copy()
     if type(data) is str:
         # After an error, the data is still a string, and is refused below.
-        with contextlib.suppress(ValueError, RecursionError, zlib.error):
+        with contextlib.suppress(ValueError, zlib.error):
             compressed = base64.b64decode(data)
-            data = json.loads(zlib.decompressobj().decompress(compressed, _UNPACKED_BYTES_MAX))
+            data = parse_json(zlib.decompressobj().decompress(compressed, _UNPACKED_BYTES_MAX))
     if data is not None and type(data) is not dict:
         raise TypeError(f"the field {FIELD!r} was not written by raftnet; remove it")
     return data or {}

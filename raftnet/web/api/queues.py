@@ -47,7 +47,7 @@ from raftnet.wire.slots import subject_of_prefix
 _PAGE = 1_000  # queues fetched per request
 _DEFAULT_PEEK = 10  # default number of messages for `peek`
 _NAME_BYTES_MAX = WireConfig().queue_name_bytes_max
-_SETTINGS_VALUES_MAX = 1_000  # far more than there are settings
+SETTINGS_VALUES_MAX = 1_000  # far more than there are settings
 # For `curl -T FILE`, which sends a PUT.
 _PUT_HINT = "PUT changes the queue's settings; to enqueue a message, use POST"
 _ESCAPED_NAME_LENGTH_MAX = len("\\xff") * _NAME_BYTES_MAX
@@ -90,7 +90,7 @@ def _read_settings(body: bytes) -> dict[str, Any]:
     """Convert a JSON body to keyword arguments for `Queue.configure`. The body may also use the
     field names that GET returns, such as `ttl_ms` instead of `ttl`."""
     try:
-        document = read_json(body, json_object, values_max=_SETTINGS_VALUES_MAX)
+        document = read_json(body, json_object, values_max=SETTINGS_VALUES_MAX)
     except TooManyValuesError as error:
         raise MalformedError(f"the JSON {error} ({_PUT_HINT})") from error
     except MalformedError as error:
