@@ -66,7 +66,7 @@ _PROGRAM = WEB_COMMAND.removeprefix("python3 tools/")
 _LOOPBACK_V4 = "127.0.0.1"
 _LOOPBACK_V6 = "::1"
 _PORT = 8080
-_THREADS_MAX = 1_000  # a DNS lookup may block one thread for half a minute
+_THREADS_MAX = 1_000  # so that no answer waits for the slow calls of other requests
 # File descriptors that are not available for HTTP connections:
 _OWN_DESCRIPTORS = 100  # for the process's client, its log, and connections that are refused
 _TOKEN_DESCRIPTORS = 6 * CALLERS_MAX  # per token: one for each of five nodes, and a client

@@ -208,14 +208,6 @@ class NewClientTest(DiallingCase):
 class AsyncNewClientTest(OnAsyncClient, NewClientTest):
     module = sys.modules[__name__]
 
-    def setUp(self):
-        async def look_up(_, *arguments, **options):
-            return await asyncio.to_thread(socket.getaddrinfo, *arguments, **options)
-
-        super().setUp()
-        with contextlib.closing(asyncio.new_event_loop()) as loop:  # uvloop has its own look-up
-            self.enterContext(mock.patch.object(type(loop), "getaddrinfo", look_up))
-
 
 class AsyncClosingTest(DiallingCase):
     def test_closing_a_client_that_is_dialling_leaves_no_task(self):

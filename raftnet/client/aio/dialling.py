@@ -4,15 +4,17 @@ A *race* opens connections to several addresses, one shortly after another, and 
 answers wins. An *attempt* is a *dial*, which connects to the IP address in its `info`, or the DNS
 look-up before that, whose `info` is None.
 
-Only the event loop's `sock_` methods are used, because Windows's loop has no `add_reader`.
+No attempt uses the event loop's `getaddrinfo`, which waits for threads that the application may
+keep busy. Reading uses the loop's `sock_recv`, because Windows's loop has no `add_reader`.
 """
 
 import asyncio
+import contextlib
 import math
-import socket
-from collections.abc import Awaitable, Callable
+import sys
+from collections.abc import Awaitable, Callable, Sequence
 
-from raftnet.client.blocking.lookups import numeric_infos
+from raftnet.client.blocking.lookups import look_up, numeric_infos
 from raftnet.client.blocking.sockets import Dial
 from raftnet.client.core.choice import ClusterChoice
 from raftnet.client.core.clocks import clock
@@ -20,7 +22,6 @@ from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.networkerrors import NO_ANSWER
 from raftnet.client.core.race import AddressInfo, Attempt, Race
 from raftnet.errors import MalformedError
-from raftnet.wire.address import parse_address
 
 
 async def run_race(race: Race, endpoint: Endpoint) -> Dial:
@@ -105,9 +106,7 @@ class _Attempts:
         infos = numeric_infos(attempt.address)
         if not infos:  # the host is a name, so ask the name server
             self._began(attempt)
-            infos = await self._loop.getaddrinfo(
-                *parse_address(attempt.address), type=socket.SOCK_STREAM
-            )
+            infos = await _infos_of_name(attempt.address)
         self._race.found(attempt, infos)
 
     async def _dial(self, attempt: Attempt, info: AddressInfo) -> Dial:
@@ -116,7 +115,7 @@ class _Attempts:
         dial = Dial(self._endpoint, info)
         try:
             self._began(attempt)
-            await self._loop.sock_connect(dial.socket, dial.socket_address)
+            await _connect(dial)
             dial.send_opening()
             self._race.connected(attempt, dial.sent_at)
             answer = await self._loop.sock_recv(dial.socket, Dial.ANSWER_BYTES)
@@ -162,6 +161,46 @@ class _Attempts:
         if not self._loop.is_closed():  # else the tasks end when they are garbage collected
             for task in self._tasks.values():
                 _discard(task)
+
+
+async def _infos_of_name(address: str) -> Sequence[AddressInfo]:
+    """Return the result of a host name's look-up. If this is cancelled, the look-up continues."""
+    loop = asyncio.get_running_loop()
+    done = asyncio.Event()
+
+    def wake() -> None:
+        with contextlib.suppress(RuntimeError):  # the loop is closed
+            loop.call_soon_threadsafe(done.set)
+
+    lookup = look_up(address)
+    lookup.listeners.add(wake)
+    try:
+        if not lookup.is_done:
+            await done.wait()
+    finally:
+        lookup.listeners.discard(wake)
+    return lookup.result()
+
+
+async def _connect(dial: Dial) -> None:
+    """Connect the dial's socket, or raise OSError.
+
+    The `sock_connect` of uvloop looks up even an IP address, after the application's look-ups. So
+    only Windows uses that method, because its loop has no `add_writer`.
+    """
+    loop = asyncio.get_running_loop()
+    if sys.platform == "win32":
+        await loop.sock_connect(dial.socket, dial.socket_address)
+        return
+    dial.start_connecting()
+    descriptor = dial.socket.fileno()
+    writable = asyncio.Event()
+    loop.add_writer(descriptor, writable.set)
+    try:
+        await writable.wait()
+    finally:
+        loop.remove_writer(descriptor)
+    dial.check_connected()
 
 
 def _discard(task: asyncio.Task[Dial | None]) -> None:

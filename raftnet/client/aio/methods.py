@@ -20,6 +20,7 @@ from typing import (
 
 from raftnet.annotations import annotations_of, signature_of
 from raftnet.client.admin.changes import Progress
+from raftnet.client.aio.threads import in_own_thread
 from raftnet.client.client import Client
 from raftnet.client.core.coroutines import mark_as_async
 from raftnet.client.values.arguments import check_callback
@@ -123,7 +124,7 @@ def in_thread[**Parameters, Result](
         if "progress" in signature.parameters:
             arguments["progress"] = report_progress
         try:
-            return await asyncio.to_thread(work)
+            return await in_own_thread(work)
         finally:
             has_caller_left = True
 

@@ -8,9 +8,7 @@ the TLS handshake, or the protocol's greeting.
 
 import contextlib
 import math
-import os
 import select
-import socket
 from collections.abc import Callable, Iterator
 
 from raftnet.client.blocking.lookups import LookUp, look_up, numeric_infos
@@ -90,8 +88,7 @@ class _Attempts:
         if attempt.info is not None:
             dial = self._dials[attempt] = Dial(self._endpoint, attempt.info, self._greets)
             self._race.began(attempt, clock())
-            with contextlib.suppress(BlockingIOError):
-                dial.socket.connect(dial.socket_address)
+            dial.start_connecting()
         elif infos := numeric_infos(attempt.address):  # the host is an IP address
             self._race.found(attempt, infos)
         else:
@@ -124,8 +121,7 @@ class _Attempts:
         """Take the next step of a dial whose socket is ready, and return whether it has won."""
         dial = self._dials[attempt]
         if dial.is_connecting:
-            if code := dial.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
-                raise OSError(code, os.strerror(code))
+            dial.check_connected()
             dial.send_opening()
             self._race.connected(attempt, dial.sent_at)
             return not dial.opening  # if nothing was sent, no answer is expected

@@ -1,9 +1,12 @@
-"""Finds the IP addresses of a node, without making the caller wait for a slow name server."""
+"""Finds the IP addresses of a node, without making the caller wait for a slow name server.
+
+Both clients use it. Each look-up has its own thread, so it never waits for the application's.
+"""
 
 import socket
 import threading
 import weakref
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from raftnet.client.blocking.threads import start_thread
 from raftnet.client.core.networkerrors import is_foreign
@@ -31,6 +34,8 @@ class LookUp:
 
     def __init__(self, address: str) -> None:
         self.is_done = False
+        # The look-up's thread calls these when it is done. Add one before checking `is_done`.
+        self.listeners: set[Callable[[], None]] = set()
         self._address = address
         self._infos: Sequence[AddressInfo] = []
         self._error: Exception | None = None
@@ -49,6 +54,8 @@ class LookUp:
         except Exception as error:  # noqa: BLE001  # `result` raises it
             self._error = error
         self.is_done = True
+        for listener in self.listeners.copy():
+            listener()
 
     def wait(self, seconds: float) -> None:
         """Wait until the look-up is done, for at most this long."""

@@ -5,6 +5,7 @@ open copy would keep a node from noticing that the parent has ended. Some server
 running Python's fork handlers. The child then closes the copies when it opens its first socket.
 """
 
+import contextlib
 import os
 import socket
 import sys
@@ -85,6 +86,16 @@ class Dial:
         self.answer = b""
         self.socket = new_socket(family, kind, protocol)
         self.socket.setblocking(False)
+
+    def start_connecting(self) -> None:
+        """Begin to connect. The socket becomes writable when that has succeeded or failed."""
+        with contextlib.suppress(BlockingIOError):
+            self.socket.connect(self.socket_address)
+
+    def check_connected(self) -> None:
+        """Raise OSError if connecting has failed. Call this once the socket is writable."""
+        if code := self.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+            raise OSError(code, os.strerror(code))
 
     def send_opening(self) -> None:
         """Send the first bytes once the socket is connected. They always fit into its buffer."""

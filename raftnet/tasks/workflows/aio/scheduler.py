@@ -31,6 +31,7 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from typing import Any, cast
 
+from raftnet.client.aio.threads import own_executor
 from raftnet.client.core.logs import warn
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.workflows.aio import branches
@@ -157,7 +158,7 @@ class Scheduler:
 
         If the caller is cancelled, the function continues, and the run still counts as working.
         """
-        future = self._loop.run_in_executor(None, _outcome_of, function, *args)
+        future = self._loop.run_in_executor(own_executor(), _outcome_of, function, *args)
         self._requests.add(future)
         future.add_done_callback(self._requests.discard)
         outcome = await asyncio.shield(future)
