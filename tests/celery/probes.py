@@ -2,7 +2,7 @@
 
     python -m tests.celery.probes COUNT
 
-The processes are forks, which saves the time for imports.
+The fork server preloads their modules, which saves the time for imports.
 """
 
 import multiprocessing
@@ -11,15 +11,17 @@ import sys
 from tests.celery.project import LIMIT_S
 from tests.celery.shop import app
 
+PRELOADED = ["tests.celery.project", "tests.celery.shop", "celery.app.amqp", "celery.app.control"]
+
 
 def ping():
     assert app.control.ping(timeout=LIMIT_S, limit=1)
 
 
 def main():
-    app.amqp, app.control  # noqa: B018  # loads their modules
+    multiprocessing.set_forkserver_preload(PRELOADED)
     for _ in range(int(sys.argv[1])):
-        probe = multiprocessing.get_context("fork").Process(target=ping)
+        probe = multiprocessing.Process(target=ping)
         probe.start()
         probe.join()
         assert probe.exitcode == 0

@@ -195,11 +195,12 @@ def hang(message):
 def children(message):
     """Report how the children of a job end."""
     ends = {"method": multiprocessing.get_start_method()}
-    child = multiprocessing.get_context("fork").Process(target=lambda: sleep_in_helper())
-    child.start()
-    child.terminate()
-    child.join()
-    ends["terminated"] = child.exitcode
+    for method in multiprocessing.get_all_start_methods():
+        child = multiprocessing.get_context(method).Process(target=time.sleep, args=[FOREVER_S])
+        child.start()
+        child.terminate()
+        child.join()
+        ends[method] = child.exitcode
     if not (forked := os.fork()):
         sys.exit(7)
     ends["exited"] = os.waitstatus_to_exitcode(os.waitpid(forked, 0)[1])

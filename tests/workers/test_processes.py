@@ -41,9 +41,10 @@ class Lifetimes(PoolCase):
                 text=True,
             ).strip()
         )
+        terminated = dict.fromkeys(multiprocessing.get_all_start_methods(), -signal.SIGTERM)
         self.assertEqual(
             (self.seen(), self.reasons()),
-            ([{"method": method, "terminated": -signal.SIGTERM, "exited": 7}], {}),
+            ([{"method": method, **terminated, "exited": 7}], {}),
         )
 
     def test_a_process_is_replaced_after_max_jobs(self):

@@ -39,8 +39,8 @@ class Orphans:
 
     def _is_orphan(self, pid: int) -> bool:
         """Return whether a zombie is a worker's descendant, or has been left alone for long."""
-        group = os.getpgid(pid)
-        if group in self._groups and group != pid:  # a worker itself leads its group
+        leaders = {os.getpgid(pid), os.getsid(pid)} - {pid}  # a worker itself leads both
+        if leaders & self._groups:
             return True
         if pid != self._seen_pid:
             self._seen_pid = pid

@@ -74,10 +74,10 @@ def spawn(worker_socket: socket.socket, program: str = WORKER) -> Spawned:
     if sys.platform == "win32":
         return _spawn_on_windows(worker_socket, flags)
     # With a resource tracker of its own, a worker would delete the program's shared memory at exit.
-    tracker = sys.modules.get("multiprocessing.resource_tracker")
+    shared_memory = sys.modules.get("multiprocessing.shared_memory")
     descriptors = [worker_socket.fileno()]
-    if tracker:
-        descriptors.append(tracker.getfd())
+    if shared_memory:
+        descriptors.append(shared_memory.resource_tracker.getfd())
     command = [get_executable(), *flags, "-P", "-c", program, *map(str, descriptors)]
     return subprocess.Popen(
         command, stdin=subprocess.PIPE, pass_fds=descriptors, start_new_session=True

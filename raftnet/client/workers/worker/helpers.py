@@ -2,10 +2,12 @@
 
 import os
 import threading
+from collections.abc import Container
 from typing import NoReturn
 
 from raftnet.client.workers import reporting
-from raftnet.client.workers.sessions import session_members
+from raftnet.client.workers.sessions import outside_families, session_members
+from raftnet.client.workers.worker import multiprocess
 from raftnet.client.workers.worker.isolation import flush_output
 
 EXECUTOR = "asyncio"  # the prefix of the default executor's thread names
@@ -25,6 +27,18 @@ def has_processes() -> bool:
     """Return whether this worker's session has other processes. Always True except on Linux."""
     pid = os.getpid()
     return session_members(pid) != {pid}
+
+
+def may_have_processes(own_children: Container[object]) -> bool:
+    """Return whether a job that shares this worker may have a process. Always True except on Linux.
+
+    `own_children` are the job's Process objects of `multiprocessing`. Only the other such children,
+    their descendants and the fork server are known not to be the job's.
+    """
+    pid = os.getpid()
+    others = multiprocess.child_pids(excluded=own_children)
+    suspects = outside_families(session_members(pid), ancestors=others)
+    return suspects - {multiprocess.fork_server_pid()} != {pid}
 
 
 def end_all() -> NoReturn:

@@ -17,6 +17,7 @@ from collections.abc import Callable
 
 from raftnet.client.core.logs import warn
 from raftnet.client.workers.signals import NUMBERS, Signals
+from raftnet.client.workers.worker import multiprocess
 
 # Starts a real thread even after the user's code has applied the patches of gevent or eventlet.
 # `threading` does not list such a thread. That matters, because gevent's patch fails during an
@@ -36,6 +37,7 @@ def isolate(wait_for_pool_death: Callable[[], object]) -> None:
     """
     _ignore_signals()
     _write_whole_lines()
+    multiprocess.clean_up_after_kill()
     if sys.breakpointhook is sys.__breakpointhook__:
         sys.breakpointhook = _skip_breakpoint
     start_thread(_die_with_pool, (wait_for_pool_death,))

@@ -1,0 +1,178 @@
+"""Jobs that use `multiprocessing`: their children end with them, and only with them."""
+
+import json
+import multiprocessing
+import os
+import signal
+import sys
+import unittest
+from unittest import mock
+
+from raftnet.client.workers.core import stopping
+from raftnet.client.workers.core.jobs import RUNNING
+from tests.cli.commandlines import ROOT
+from tests.thorough import only_thorough
+from tests.workers import renderers
+from tests.workers.pools import LIMIT_S, ProgramCase, is_running
+from tests.workers.test_cancelling import StopCase
+
+linux = unittest.skipUnless(sys.platform == "linux", "no /proc")
+METHODS = multiprocessing.get_all_start_methods()
+
+PROGRAM = """
+from concurrent.futures import ProcessPoolExecutor
+import multiprocessing
+
+executor = ProcessPoolExecutor(1)
+
+def square(number: int) -> int:
+    return number * number
+
+def job(message):
+    with multiprocessing.Pool(1) as pool:
+        print(pool.apply(square, [int(message.text)]), executor.submit(square, 10).result())
+"""
+SHARED_MEMORY = """
+import os
+from multiprocessing import resource_tracker
+from multiprocessing.shared_memory import SharedMemory
+
+memory = SharedMemory(create=True, size=1)
+tracker = os.fstat(resource_tracker.getfd()).st_ino
+
+def job(message):
+    SharedMemory(memory.name).close()
+    print(os.fstat(resource_tracker.getfd()).st_ino == tracker)
+"""
+
+
+class RenderCase(StopCase):
+    def start(self, function="arun", **options):
+        options = {"grace_s": 600, "time_limit_s": "1h"} | options
+        pool = self.start_pool(f"tests.workers.renderers:{function}", **options)
+        self.pool = pool
+        return pool
+
+    def expire(self, job):
+        """End the job's time limit now."""
+
+        def find_started():
+            started = list(driver.core.jobs.by_state[RUNNING])
+            return [each for each in started if each.message.id == job.id]
+
+        def expire():
+            running.limit_at = driver.core.stopping.wake_at = 0
+            driver.turn()
+
+        loop, supervisor = self.pool._running
+        driver = supervisor._driver
+        (running,) = self.until(find_started, "the pool knows of the start")
+        loop.call_soon_threadsafe(expire)
+
+    def cancel(self, job):
+        job.cancel(running=True)
+
+    def assert_children_end(self, text, stop):
+        job = self.running(text)
+        stop(job)
+        self.assertEqual(self.ended(job).state, "failed")
+        self.until_gone(job.told)
+
+    def worker_pid(self):
+        return json.loads(self.ended(self.queue.submit("pid")).data)
+
+
+@linux
+class StoppedJobs(RenderCase):
+    def setUp(self):
+        super().setUp()
+        self.enterContext(mock.patch.object(stopping, "CANCEL_S", 0.1))
+
+    def test_the_child_of_an_async_job_ends_although_an_earlier_job_started_the_fork_server(self):
+        self.start()
+        self.assert_children_end("tidy", self.cancel)
+        self.assert_children_end("process", self.expire)
+
+    def test_a_call_in_an_executor_that_jobs_share(self):
+        self.start(setup=renderers.share)
+        self.assert_children_end("shared", self.expire)
+
+    def test_a_grandchild_that_has_lost_its_parent(self):
+        self.start()
+        self.assert_children_end("careless", self.expire)
+
+    def test_a_killed_worker_leaves_no_semaphore_and_no_folder(self):
+        self.start("run")
+        job = self.running("leftovers")
+        self.assertTrue(all(map(os.path.exists, job.told)))
+        self.expire(job)
+        self.until(lambda: not any(map(os.path.exists, job.told)), "they are removed")
+
+    def test_preloaded_workers_have_their_own_fork_server_and_executor(self):
+        self.start("run", setup=renderers.share, preload=True)
+        worker, session_of_child = json.loads(self.ended(self.queue.submit("sessions")).data)
+        self.assertEqual(session_of_child, worker)
+        self.assert_children_end("process", self.expire)
+
+    @only_thorough
+    def test_each_kind_of_job_and_child_with_each_start_method(self):
+        for function, concurrency in ("arun", 1), ("arun", 2), ("run", 1), ("run", 2):
+            pool = self.start(function, concurrency=concurrency, grace_s=0.1)
+            for method in METHODS:
+                for kind in "process", "pool", "executor":
+                    for stop in self.expire, self.cancel:
+                        with self.subTest((function, concurrency, method, kind, stop.__name__)):
+                            self.assert_children_end(f"{kind} {method}", stop)
+            pool.stop()
+            pool.ended.result(LIMIT_S)
+
+    @only_thorough
+    def test_a_shutdown_and_a_killed_worker(self):
+        for function in "arun", "run":
+            for method in METHODS:
+                with self.subTest((function, method)):
+                    pool = self.start(function, grace_s=0.1)
+                    killed = self.running(f"pool {method}")
+                    os.kill(os.getsid(killed.told[0]), signal.SIGKILL)
+                    self.until_gone(killed.told)
+                    stopped = self.running(f"process {method}")
+                    pool.stop()
+                    pool.ended.result(LIMIT_S)
+                    self.until_gone(stopped.told)
+                    stopped.cancel()
+
+
+@linux
+class Neighbours(RenderCase):
+    def test_a_job_that_ends_its_child_costs_neither_the_worker_nor_the_child_of_another(self):
+        self.enterContext(mock.patch.object(stopping, "CANCEL_S", 600))
+        self.start(concurrency=3)
+        worker = self.worker_pid()
+        healthy = self.running("process")
+        self.assert_children_end("tidy", self.expire)
+        self.assertEqual(self.worker_pid(), worker)
+        self.assertTrue(all(map(is_running, healthy.told)))
+
+
+@linux
+class Programs(ProgramCase):
+    def work(self, source, *options):
+        """Run a pool on the program, and return its output and its warnings."""
+        (self.folder / "shop.py").write_text(source)
+        command = [str(ROOT / "mqclient.py"), "work", "shop:job", "-q", "jobs", "--processes=1"]
+        pool = self.program("-W", "error", *command, "--burst", *options)
+        out, err = pool.communicate(timeout=LIMIT_S)
+        return out, [line for line in err.splitlines() if "arning" in line or "Error" in line]
+
+    def test_children_import_the_jobs_module_and_nothing_warns(self):
+        self.queue.enqueue("3")
+        self.assertEqual(self.work(PROGRAM), ("9 100\n", []))
+
+    @only_thorough
+    def test_the_same_with_preloading(self):
+        self.queue.enqueue_batch(["3", "4"])
+        self.assertEqual(self.work(PROGRAM, "--preload", "--max-jobs=1"), ("9 100\n16 100\n", []))
+
+    def test_preloaded_shared_memory_outlives_a_worker(self):
+        self.queue.enqueue_batch(["a", "b"])
+        self.assertEqual(self.work(SHARED_MEMORY, "--preload", "--max-jobs=1"), ("True\n" * 2, []))
