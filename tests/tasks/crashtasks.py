@@ -11,9 +11,21 @@ import random
 import time
 import uuid
 from pathlib import Path
+from typing import TypedDict
 
 from raftnet.tasks import App, agather, asleep, astep, gather, sleep, step, then
 from raftnet.tasks.steps import running
+
+
+class Tree[Token](TypedDict):
+    """The result of a job, with those of its children."""
+
+    path: str
+    tokens: list[Token]
+    parts: list[Tree[Token]]
+
+
+type Result = Tree[str]
 
 FOLDER, SEED = "RAFTNET_CRASH_FOLDER", "RAFTNET_CRASH_SEED"  # environment variables
 SLEEP_S = 0.2
@@ -97,7 +109,7 @@ def _end(path, first, last, parts):
 
 
 @app.task
-def flow(path: str) -> dict:
+def flow(path: str) -> Result:
     _begin()
     first = _step("first")
     sleep("nap", SLEEP_S)
@@ -107,7 +119,7 @@ def flow(path: str) -> dict:
 
 
 @app.task
-async def async_flow(path: str) -> dict:
+async def async_flow(path: str) -> Result:
     _begin()
     first = await _async_step("first")
     await asleep("nap", SLEEP_S)
@@ -119,13 +131,13 @@ async def async_flow(path: str) -> dict:
 
 
 @app.task(queue="shop/parts")
-def leaf(path: str) -> dict:
+def leaf(path: str) -> Result:
     _begin()
     return {"path": path, "tokens": [_step(name)[0] for name in steps_of(path)], "parts": []}
 
 
 @app.task(queue="shop/parts")
-async def async_leaf(path: str) -> dict:
+async def async_leaf(path: str) -> Result:
     _begin()
     return {
         "path": path,

@@ -12,30 +12,31 @@ PROJECT = """
 import os
 from flask import Flask
 from flask_sqlalchemy import SQLAlchemy
+from sqlalchemy.orm import Mapped, mapped_column
 
 site = Flask(__name__)
 site.config["SQLALCHEMY_DATABASE_URI"] = "sqlite:///" + os.path.abspath("site.db")
 db = SQLAlchemy(site)
 
 class User(db.Model):
-    id = db.Column(db.Integer, primary_key=True)
-    address = db.Column(db.String, unique=True)
+    id: Mapped[int] = mapped_column(primary_key=True)
+    address: Mapped[str] = mapped_column(unique=True)
 
-def send_mail(address):
+def send_mail(address: str) -> None:
     print("mail to", address, flush=True)
 """
 # These tasks leave their session unusable.
 BREAKING = """
-from project import User, db
 from signups import app
+lazy from project import User, db
 
 @app.task
-def add_twice():
+def add_twice() -> None:
     db.session.add_all([User(address="twin"), User(address="twin")])
     db.session.flush()
 
 @app.task
-def lose_connection():
+def lose_connection() -> None:
     db.session.connection().connection.dbapi_connection.close()
     db.session.get(User, 1)
 """

@@ -12,6 +12,7 @@ import os
 import random
 import signal
 import sys
+from typing import TYPE_CHECKING
 
 if os.environ["DATABASE_DRIVER"] == "psycopg2":
     sys.modules["psycopg"] = None
@@ -31,6 +32,9 @@ from raftnet.client import NoAnswerError
 from raftnet.tasks.delivery import uncommitted
 from raftnet.tasks.django import app
 from tools.processes import wait_until
+
+if TYPE_CHECKING:
+    from django.http import HttpRequest
 
 MODULE = "tests.tasks.requestsite"
 WAIT_S = 120
@@ -70,7 +74,7 @@ def _note_run(number):
 
 
 @task
-def confirm(number):
+def confirm(number: int) -> None:
     _note_run(number)
 
 
@@ -190,7 +194,7 @@ _OUTAGE_EVERY = 50  # requests
 _CALLS_MAX = 2000  # about the function calls of a request, one of which a kill interrupts
 
 
-def _view(request):
+def _view(request: HttpRequest) -> HttpResponse:
     def order():
         sql("INSERT INTO orders VALUES (%s)", number)
         enqueue(number)

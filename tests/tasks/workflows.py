@@ -1,5 +1,7 @@
 """The app of the workflow tests. Each job reports to the queue that its argument `log` names."""
 
+__lazy_modules__ = ["decimal"]  # `lazy import`, in a form that Python 3.14 can parse
+
 import asyncio
 import contextlib
 import logging
@@ -7,6 +9,7 @@ import os
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
+from typing import Literal
 from uuid import UUID, uuid4
 
 from raftnet.tasks import (
@@ -26,6 +29,10 @@ from raftnet.tasks import (
     then,
 )
 from raftnet.tasks.workflows import children
+
+type Amount = Decimal
+type Numbers = list[int]
+type Fate = Literal["cancelled", "crashes", "expired"]
 
 app = App("shop")
 app.configure(backoff="10ms", backoff_max="20ms", delivery_limit=4)
@@ -51,11 +58,11 @@ def is_on(log):
 @dataclass
 class Bill:
     id: UUID
-    total: Decimal
+    total: Amount
 
 
 @app.task
-def bill(id: UUID, amounts: list[Decimal]) -> Bill:
+def bill(id: UUID, amounts: list[Amount]) -> Bill:
     return Bill(id, sum(amounts, Decimal(0)))
 
 
@@ -139,12 +146,12 @@ def follows_up_and_fails(log: str) -> None:
 
 
 @app.task
-def squares(numbers: list[int]) -> list[Decimal]:
+def squares(numbers: Numbers) -> list[Decimal]:
     return gather("squares", (square.bind(number) for number in numbers))
 
 
 @app.task
-async def nested(log: str, rows: list[list[int]]) -> str:
+async def nested(log: str, rows: list[Numbers]) -> str:
     async def announce() -> str:
         await asyncio.sleep(0.05)
         return note(log, "step")
@@ -170,7 +177,7 @@ def parent(log: str, errors: bool = False) -> list[str]:
 
 
 @app.task
-def watches(log: str, fate: str) -> str:
+def watches(log: str, fate: Fate) -> str:
     child = {
         "cancelled": sleeping.bind(log, 3600),
         "crashes": crashing.bind(),

@@ -8,11 +8,15 @@ import logging
 import os
 import threading
 import time
+from typing import TYPE_CHECKING
 
 from raftnet.client import ErrorCode, RefusedError
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.client.workers.application import Application
 from raftnet.client.workers.attempts import Policy
+
+if TYPE_CHECKING:
+    from raftnet import LeasedMessage
 
 MEETING = 40  # more than asyncio's default executor has threads
 _meeting = threading.Barrier(MEETING)
@@ -44,14 +48,14 @@ class Shop(Application):
             raise RefusedError(ErrorCode.BUSY, "try later")
         self.client.queue("deployed").enqueue("")
 
-    def describe(self, message):
+    def describe(self, message: LeasedMessage) -> tuple[str, Policy]:
         name, limit_s, _ = message.json()
         return name, Policy(time_limit_s=limit_s)
 
-    def __call__(self, message):
+    def __call__(self, message: LeasedMessage) -> object:
         return globals()[message.json()[2]](message)
 
-    async def run_async(self, message):
+    async def run_async(self, message: LeasedMessage) -> object:
         if message.json()[2].startswith("await_"):
             return await self(message)
         return await asyncio.to_thread(self, message)
@@ -60,7 +64,7 @@ class Shop(Application):
 app = Shop()
 
 
-def report(message):
+def report(message: LeasedMessage) -> None:
     app.client.queue("seen").enqueue(json=message.queue)
 
 
@@ -95,5 +99,5 @@ def meet(_):
     _meeting.wait()
 
 
-def wait(message):
+def wait(message: LeasedMessage) -> None:
     message.client.release(message, 3600)

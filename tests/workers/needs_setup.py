@@ -2,8 +2,12 @@
 
 import multiprocessing
 import subprocess
+from typing import TYPE_CHECKING
 
 from tests.workers import jobs
+
+if TYPE_CHECKING:
+    from raftnet import LeasedMessage
 
 if multiprocessing.current_process().name == "raftnet worker":
     if not jobs.setups:
@@ -12,5 +16,5 @@ if multiprocessing.current_process().name == "raftnet worker":
         program.terminate()
 
 
-def job(message):
+def job(message: LeasedMessage) -> None:
     jobs.report(message, [jobs.setups, program.returncode])

@@ -1,10 +1,22 @@
 """An app of raftnet.tasks with queues under two roots, for the tests of pools."""
 
 import contextlib
+from typing import TYPE_CHECKING
 
 from raftnet.tasks import App, sleep
 
-app = App("here/shop", around=[contextlib.nullcontext])
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from raftnet.tasks import RunningJob
+
+
+@contextlib.contextmanager
+def hook(job: RunningJob) -> Iterator[None]:
+    yield
+
+
+app = App("here/shop", around=[hook])
 app.configure("there/shop", delivery_limit=7)
 
 

@@ -6,9 +6,12 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
-from raftnet.client import LeasedMessage
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from raftnet import LeasedMessage
 
 
 def work(message: LeasedMessage) -> None:

@@ -84,8 +84,8 @@ class PoolTest(CommandLineCase):
                 for message in self.client.queue("jobs.dead").inspect()[1]
             },
             {
-                b"fail no route": b"ValueError: no route (tests/workers/tasks.py:18)",
-                b"exit 3": b"SystemExit: 3 (tests/workers/tasks.py:20)",
+                b"fail no route": b"ValueError: no route (tests/workers/tasks.py:21)",
+                b"exit 3": b"SystemExit: 3 (tests/workers/tasks.py:23)",
                 b"die": b"the worker process was killed by SIGKILL",
             },
         )

@@ -8,6 +8,7 @@ import json
 import os
 import time
 import uuid
+from typing import TYPE_CHECKING
 
 import django
 from celery import Celery
@@ -15,6 +16,11 @@ from django.conf import settings
 
 import raftnet
 import raftnet.celery
+
+if TYPE_CHECKING:
+    from wsgiref.types import StartResponse, WSGIEnvironment
+
+type Mark = str
 
 assert not raftnet.IS_CHECKOUT, "the test must use raftnet as pip installs it"
 
@@ -35,17 +41,17 @@ celery.conf.broker_transport_options = {"global_keyprefix": "shop.celery/"}
 
 
 @app.task
-def app_task(mark: str) -> None:
+def app_task(mark: Mark) -> None:
     pass
 
 
 @task(queue_name="shop.django")
-def django_task(mark):
+def django_task(mark: Mark) -> None:
     pass
 
 
 @celery.task
-def celery_task(mark):
+def celery_task(mark: Mark) -> None:
     pass
 
 
@@ -118,7 +124,7 @@ def answer(result=None, error=None):
     ).encode()
 
 
-def wsgi(environ, start_response):
+def wsgi(environ: WSGIEnvironment, start_response: StartResponse) -> list[bytes]:
     _, action, mark = environ["PATH_INFO"].split("/")
     try:
         body = answer(result=ACTIONS[action](mark))

@@ -6,6 +6,7 @@ import functools
 import os
 import signal
 import sys
+from typing import TYPE_CHECKING
 
 import django
 from django.db import connection, transaction
@@ -19,6 +20,11 @@ if django.VERSION >= (6,):
 else:
     from django_tasks import task as _task
 
+if TYPE_CHECKING:
+    from django.tasks import TaskContext, TaskResult
+
+type Time = float | str
+
 task = functools.partial(_task, queue_name="shop")
 
 
@@ -27,7 +33,7 @@ def note(text):
     return text
 
 
-def note_signal(name, task_result, **_):
+def note_signal(name: str, task_result: TaskResult, **_: object) -> None:
     stored = ""
     if name == "finished" and task_result.backend != "forgetful":
         stored = f", stored as {task_result.task.get_result(task_result.id).status}"
@@ -45,13 +51,13 @@ def echo(*args, **kwargs):
 
 
 @task
-async def double(number):
+async def double[Number: (int, float)](number: Number) -> Number:
     await asyncio.sleep(0)
     return 2 * number
 
 
 @task(takes_context=True)
-def flaky(context, failures):
+def flaky(context: TaskContext, failures: int) -> str:
     if context.attempt <= failures:
         raise KeyError(context.attempt)
     return context.task_result.task.get_result(context.task_result.id).status
@@ -63,7 +69,7 @@ async def broken():
 
 
 @task(takes_context=True)
-def end(context, how):
+def end(context: TaskContext, how: str) -> object:
     if context.attempt > 1:
         return "again"
     if how == "kill":
@@ -81,14 +87,14 @@ def crash():
 
 
 @task
-def nap(time):
+def nap(time: Time) -> str:
     first = step("first", note, "step")
     sleep("nap", time)
     return first
 
 
 @task
-async def async_nap(time):
+async def async_nap(time: Time) -> str:
     first = await astep("first", note, "step")
     await asleep("nap", time)
     return first
@@ -113,7 +119,7 @@ def sql(text):
 
 
 @task(takes_context=True)
-def atomic(context, text, how):
+def atomic(context: TaskContext, text: str, how: str) -> None:
     with contextlib.suppress(ZeroDivisionError), transaction.atomic():
         if how == "callback fails":
             transaction.on_commit(lambda: 1 / 0)
@@ -126,7 +132,7 @@ def atomic(context, text, how):
 
 
 @task(takes_context=True)
-async def pay_and_mail(context):
+async def pay_and_mail(context: TaskContext) -> None:
     has_failed = asyncio.Event()
 
     async def pay():
