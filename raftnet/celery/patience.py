@@ -7,9 +7,18 @@ looks like `result.state`, which must raise in an outage, while `get` must wait.
 import contextvars
 import math
 import time
+from dataclasses import dataclass
 from typing import Any
 
-_deadline: contextvars.ContextVar[float | None] = contextvars.ContextVar("deadline", default=None)
+
+@dataclass
+class _Get:
+    """A call of `get`. A thread that its callback starts may inherit it, and outlive it."""
+
+    deadline: float | None  # None after the call has ended
+
+
+_current_get = contextvars.ContextVar[_Get | None]("raftnet get", default=None)
 
 
 class _AnnouncingGet:
@@ -17,8 +26,12 @@ class _AnnouncingGet:
 
     def get(self, timeout: float | None = None, *arguments: Any, **options: Any) -> Any:
         """Wait until the task is ready, and return its result. See celery.result.AsyncResult."""
-        with _deadline.set(deadline_after(timeout)):
-            return super().get(timeout, *arguments, **options)  # type: ignore[misc]
+        call = _Get(deadline_after(timeout))
+        try:
+            with _current_get.set(call):
+                return super().get(timeout, *arguments, **options)  # type: ignore[misc]
+        finally:
+            call.deadline = None
 
     wait = get
 
@@ -33,7 +46,10 @@ def announce_gets(app: Any) -> None:
 
 def deadline_of_get() -> float | None:
     """Return when this thread's running `get` times out, or None if there is none."""
-    return _deadline.get()
+    call = _current_get.get()
+    if call is None:
+        return None
+    return call.deadline
 
 
 def deadline_after(timeout_s: float | None) -> float:

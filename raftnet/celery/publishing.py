@@ -35,6 +35,7 @@ class _Hold:
     """The state of a `holding_back` block."""
 
     name: str
+    is_open: bool = True
     publishes: int = 0
     messages: list[_HeldMessage] = field(default_factory=list)
 
@@ -53,11 +54,20 @@ def holding_back(name: str) -> Iterator[None]:
     try:
         yield
     finally:
+        hold.is_open = False
         _current_hold.reset(token)
         # After an error, the delays end by themselves.
         with softlimit.postponed(), contextlib.suppress(RaftnetError):
             for message in hold.messages:
                 message.queue.promote(message.id)
+
+
+def _open_hold() -> _Hold | None:
+    """Return the block around the calling code. A thread may have inherited one that has ended."""
+    hold = _current_hold.get()
+    if hold is None or not hold.is_open:
+        return None
+    return hold
 
 
 def assign_publish_id(message: Envelope) -> str:
@@ -66,7 +76,7 @@ def assign_publish_id(message: Envelope) -> str:
     When kombu repeats a publish, it passes the same dict of properties, so the id is kept there. In
     a `holding_back` block, the id is the number of the publish. A task's id would not do, because
     `retry()` publishes that id again."""
-    hold = _current_hold.get()
+    hold = _open_hold()
     if hold is not None:
         hold.publishes += 1
         return f"{hold.name}.{hold.publishes}"
@@ -83,7 +93,7 @@ def enqueue(
     priority = _priority(cluster, properties.get("priority"))
     delay_s = envelope.delay_s(message["headers"])
 
-    hold = _current_hold.get()
+    hold = _open_hold()
     if delay_s >= _HOLD_S:
         hold = None
     if hold is not None:

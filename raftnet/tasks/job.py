@@ -11,7 +11,7 @@ from raftnet.client import Client, Job, JobProgress
 from raftnet.client.values.times import Time
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.headers import Source
-from raftnet.tasks.running.run import active
+from raftnet.tasks.running.run import active_run
 from raftnet.tasks.serialization import tagged, values
 from raftnet.tasks.serialization.scalars import parse_float
 from raftnet.tasks.serialization.signatures import Signature
@@ -216,7 +216,7 @@ def _check_wait(method: str, timeout_s: Time | None, unknown: Mapping[str, objec
     option, and warn if the call would make a running task wait."""
     if unknown:
         raise TypeError(f"{method}() has no option {min(unknown)!r}: write {method}(timeout_s=...)")
-    run = active.get()
+    run = active_run()
     if run is not None and timeout_s != 0:
         run.warn_once(
             f"{method}() occupies a worker while it waits, and blocks the pool if all "

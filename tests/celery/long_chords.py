@@ -3,12 +3,13 @@
 python -m unittest tests.celery.long_chords
 """
 
+import contextvars
 import random
 import threading
 import unittest
 from unittest import mock
 
-from raftnet.celery import chords
+from raftnet.celery import chords, patience, publishing
 from raftnet.celery.chords import Chord, Counted
 from raftnet.tasks import App
 from tests.celery.project import LIMIT_S
@@ -77,6 +78,26 @@ class Interleavings(unittest.TestCase):
             self.assertEqual(len(last), 1, seed)
             self.assertCountEqual([*new, *last], map(str, range(size)), seed)
             self.assertEqual(len(list(self.client.kv_list(f"{prefix}result/"))), size - 1, seed)
+
+
+class InheritedContext(unittest.TestCase):
+    """A thread that a signal handler or a callback starts may keep a copy of the context."""
+
+    def test_its_publishes_are_not_part_of_a_body_that_was_held_back(self):
+        with publishing.holding_back("chord"):
+            context = contextvars.copy_context()
+            self.assertEqual(publishing.assign_publish_id({"properties": {}}), "chord.1")
+        self.assertNotIn("chord", context.run(publishing.assign_publish_id, {"properties": {}}))
+
+    def test_its_reads_are_not_part_of_a_get_that_has_ended(self):
+        class Result:
+            def get(self, _timeout):
+                return patience.deadline_of_get(), contextvars.copy_context()
+
+        app = mock.Mock(AsyncResult=type("AsyncResult", (Result,), {}))
+        patience.announce_gets(app)
+        deadline, context = app.AsyncResult().get()
+        self.assertEqual((deadline, context.run(patience.deadline_of_get)), (float("inf"), None))
 
 
 if __name__ == "__main__":

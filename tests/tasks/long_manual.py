@@ -100,6 +100,25 @@ assert len({span.context.trace_id for span in spans.values()}) == 1
 print(*sorted({f"{spans[span.parent.span_id].name}>{span.name}:{span.status.status_code.name}"
                for span in spans.values() if span.parent}))
 """
+OUTLIVED = """
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+import contextvars
+from raftnet import App
+trace.set_tracer_provider(TracerProvider())
+app, contexts = App("shop"), []
+@app.task
+def copy():
+    contexts.append(contextvars.copy_context())
+def is_traced():
+    copy.enqueue()
+    return "traceparent" in app.client.queue("shop").dequeue().json()
+with app.testing() as cluster:
+    copy.enqueue()
+    cluster.run()
+    in_own_span = trace.get_tracer("thread").start_as_current_span("own")(is_traced)
+    print(contexts[0].run(is_traced), contexts[0].run(in_own_span))
+"""
 
 
 class Supplier(BaseHTTPRequestHandler):
@@ -260,6 +279,9 @@ class ManualTest(ProjectCase):
             with_libraries,
             {"exports.py", "owners.py", "profiles.py", "shop.py", "signups.py", "webhook.py"},
         )
+
+    def test_a_thread_that_outlives_a_run_passes_on_only_its_own_spans(self):
+        self.assertEqual(self.python("-c", OUTLIVED).stdout.split(), ["False", "True"])
 
     def test_each_run_is_a_span_of_opentelemetry(self):
         self.assertEqual(

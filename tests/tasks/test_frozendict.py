@@ -6,7 +6,7 @@ from collections.abc import Mapping, MutableMapping
 from dataclasses import dataclass
 from datetime import date
 from decimal import Decimal
-from typing import Any
+from typing import Any, TypedDict
 
 from raftnet import App, MalformedError
 from raftnet.tasks import current, receive, report, sleep, step
@@ -50,7 +50,11 @@ class AnnotationTest(unittest.TestCase):
         self.assert_arrives(dict(prices), frozendict[str, Decimal], prices)
 
     def test_it_arrives_as_a_dict_for_the_annotations_of_a_dict(self):
+        class Stock(TypedDict):
+            tea: int
+
         for annotation in [
+            Stock,
             Any,
             dict,
             dict[str, int],

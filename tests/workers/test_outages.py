@@ -76,6 +76,14 @@ class Outages(PoolCase):
         self.begin_outage()
         self.assertRaises(NoAnswerError, self.mail.enqueue)
 
+    def test_requests_of_a_thread_that_outlives_its_job_time_out(self):
+        left = []
+        self.run_job(lambda: left.extend([running().control, contextvars.copy_context()]))
+        control, context = left
+        control.has_ended = True  # as the worker notes it
+        self.begin_outage()
+        self.assertRaises(NoAnswerError, context.run, self.mail.enqueue)
+
 
 class Shards(unittest.TestCase):
     def test_a_job_waits_only_for_its_own_shard(self):

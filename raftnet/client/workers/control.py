@@ -24,6 +24,9 @@ class Control:
     was_interrupted = False
     # False if the message was settled without a call of its task.
     has_run = True
+    # Whether the attempt is over. A thread or an asyncio task that it has started may continue with
+    # a copy of its context variables, and serve other jobs. Those variables then no longer apply.
+    has_ended = False
     # A workflow's stored entries, once its run has read them. The history's steps come from them.
     entries: dict[str, Any] | None = None
     # Whether a child of a gather may leave its acknowledgement to the pool, which then wakes the

@@ -20,6 +20,7 @@ from raftnet.client.core.logs import warn
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.receipts import LeasedMessage
+from raftnet.client.workers.control import control_of
 from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
 from raftnet.wire.frames import Kind
 from raftnet.wire.slots import slot_of, subjects_of
@@ -37,7 +38,7 @@ _sender = contextvars.ContextVar[_Sender | None]("raftnet sender", default=None)
 
 
 def begin_job(message: LeasedMessage) -> None:
-    """From now on, retry the requests of this context until the job is told to stop."""
+    """From now on, retry the requests of this context until the job ends or is told to stop."""
     _sender.set(_Sender(message, _should_stop))
 
 
@@ -100,6 +101,8 @@ class Retries:
         """
         sender = _sender.get()
         if sender is None or sender.gives_up(sender.message):
+            return False
+        if control_of(sender.message).has_ended:
             return False
         if request.wait_s:  # the request has its own time limit
             return False

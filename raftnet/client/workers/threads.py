@@ -1,5 +1,6 @@
 """The threads in which a worker process runs plain jobs and the calls of `asyncio.to_thread`."""
 
+import contextvars
 import functools
 import threading
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -38,7 +39,8 @@ class Executor(ThreadPoolExecutor):
     def _adjust_thread_count(self) -> None:
         """Start a thread if one is needed, and warn once if that fails. The base class calls it."""
         try:
-            super()._adjust_thread_count()
+            # The thread serves all jobs, so it must not inherit the variables of the calling one.
+            contextvars.Context().run(super()._adjust_thread_count)
         except RuntimeError:
             if not self.lacks_threads:
                 warn(

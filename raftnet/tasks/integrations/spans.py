@@ -19,6 +19,11 @@ def inject(fields: dict[str, str]) -> None:
     _W3C_PROPAGATOR.inject(fields)
 
 
+def is_open() -> bool:
+    """Return whether the current span is being recorded, and has not ended."""
+    return trace.get_current_span().is_recording()
+
+
 @contextlib.contextmanager
 def span(
     job: RunningJob, fields: dict[str, Any], is_error: Callable[[BaseException], bool]
