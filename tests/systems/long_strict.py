@@ -242,7 +242,7 @@ class Strict(unittest.TestCase):
     def test_a_pool_with_tasks_and_a_workflow(self):
         for path, text in SHOP.items():
             write(path, text)
-        for options in (), ("--preload",):
+        for options in ("--reload",), ("--preload",):
             with self.subTest(options):
                 pool = self.start(
                     "-m", "raftnet", "work", "shop.app:app", "--processes=1", *options
