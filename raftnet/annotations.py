@@ -7,7 +7,7 @@ Python evaluates an annotation when it is first read, with the names that exist 
 - The name has been bound to another type since the function was defined, as in a loop.
 - The name is imported only under `if TYPE_CHECKING:`.
 
-A name that still has no meaning is *unknown*, and stands for Any.
+A name that still has no meaning is *unknown*. Inside another type, `UNKNOWN` takes its place.
 """
 
 import annotationlib
@@ -23,8 +23,8 @@ import types
 import typing
 from annotationlib import Format
 from collections import ChainMap, abc
-from types import CellType, FunctionType, ModuleType, SimpleNamespace
-from typing import Any
+from types import CellType, FunctionType, ModuleType, NoneType, SimpleNamespace
+from typing import Any, Self
 
 from raftnet.sourceimports import import_name
 
@@ -44,6 +44,35 @@ class Findings:
     imported: set[str] = dataclasses.field(default_factory=set)  # names that `Scope` had to import
     unknown: dict[str, str] = dataclasses.field(default_factory=dict)  # the reason for each name
     errors: list[str] = dataclasses.field(default_factory=list)  # why annotations are invalid
+
+
+class _Unknown:
+    """Stands for an unknown name, in any expression that an annotation can have."""
+
+    def __repr__(self) -> str:
+        return "an unknown type"
+
+    def __getattr__(self, name: str) -> Self:
+        if name.startswith("_"):  # typing probes such attributes
+            raise AttributeError(name)
+        return self
+
+    def __getitem__(self, _arguments: Any) -> Self:
+        return self
+
+    def __call__(self, *_args: Any, **_kwargs: Any) -> Self:
+        return self
+
+    def __or__(self, other: Any) -> Any:
+        return typing.Union[self, other]  # noqa: UP007
+
+    def __ror__(self, other: Any) -> Any:
+        return typing.Union[other, self]  # noqa: UP007
+
+    __iter__ = None  # or `*unknown` would call __getitem__ without end
+
+
+UNKNOWN = _Unknown()
 
 
 def signature_of(function: Any, **options: Any) -> inspect.Signature:
@@ -100,10 +129,10 @@ class Scope:
         self._module_names: Names = getattr(
             self._annotate or owner, "__globals__", getattr(module, "__dict__", {})
         )
-        self._unquoted_names: tuple[str, ...] = ()
+        self._unquoted_names: set[str] = set()
         if self._annotate is not None:
             code = self._annotate.__code__
-            self._unquoted_names = code.co_names + code.co_freevars
+            self._unquoted_names = {*code.co_names, *code.co_freevars} - {_CLASS_CELL}
         self._first_types: Names = {}
         visible = self._visible_names()
         for name in self._unquoted_names:
@@ -116,9 +145,13 @@ class Scope:
     ) -> Any:
         """Return the type that Python's `annotation` of the parameter or field `key` stands for.
 
-        An invalid annotation stands for Any, and is added to `findings`. Without `findings`, the
-        error of a lazy import is raised, as by any other use of its name.
+        An unknown or invalid type is Any, and is added to `findings`. Without `findings`, the error
+        of a lazy import is raised, as by any other use of its name.
         """
+        if annotation is None:
+            annotation = NoneType
+        if not self._may_mislead() and not _has_references(annotation):  # a shortcut for speed
+            return annotation
         found = findings or Findings()
         try:
             corrections = self._corrections(self._texts.get(key, str(annotation)), found)
@@ -130,6 +163,14 @@ class Scope:
                 raise
             found.errors.append(self._located(f"{type(error).__name__}: {error}"))
             return Any
+
+    def _may_mislead(self) -> bool:
+        """Return whether an unquoted name is not a type, or not the same type as at first."""
+        visible = self._visible_names()
+        return any(
+            name not in self._first_types or visible.get(name) is not self._first_types[name]
+            for name in self._unquoted_names
+        )
 
     @functools.cached_property
     def _texts(self) -> dict[str | None, str]:
@@ -204,7 +245,6 @@ class Scope:
         if isinstance(annotation, type):
             return annotation
         names = corrections | self._names_for_strings()
-        has_unknown_name = False
         # get_type_hints evaluates all annotations of an object, so give it an object with only one.
         holder = SimpleNamespace(__annotations__={"only": annotation})
         while True:
@@ -212,7 +252,7 @@ class Scope:
                 hints = typing.get_type_hints(
                     holder, self._module_names, names, include_extras=True
                 )
-                return hints["only"]
+                return Any if hints["only"] is UNKNOWN else hints["only"]
             except NameError as error:
                 if error.name is None or error.name in names:
                     raise
@@ -220,11 +260,8 @@ class Scope:
                     names[error.name] = self._meaning(error.name, self._visible_names(), findings)
                 except ImportError as problem:
                     findings.unknown[error.name] = self._located(str(problem))
-                    names[error.name] = Any
-                    has_unknown_name = True
-            except (AttributeError, TypeError) as error:
-                if has_unknown_name:  # as in `Unknown[int]` or `unknown.Order`
-                    return Any
+                    names[error.name] = UNKNOWN
+            except AttributeError as error:
                 if not _import_submodule(error):
                     raise
 
@@ -251,6 +288,13 @@ class Scope:
 def _is_type(value: Any) -> bool:
     """Return whether the value can be a type, or a module that has types."""
     return issubclass(type(value), _TYPE_CLASSES) or type(value).__module__ in _TYPING_MODULES
+
+
+def _has_references(annotation: Any) -> bool:
+    """Return whether an annotation contains a string or a forward reference."""
+    if isinstance(annotation, str | annotationlib.ForwardRef):
+        return True
+    return any(_has_references(argument) for argument in typing.get_args(annotation))
 
 
 def _compiled_annotate(owner: Any) -> FunctionType | None:
@@ -282,9 +326,9 @@ def _call_single(evaluate: Any, format: Format) -> dict[None, Any]:
     return {None: value}
 
 
-def _import_submodule(error: Exception) -> bool:
+def _import_submodule(error: AttributeError) -> bool:
     """Import `a.b` if the error says that the package `a` lacks `b`. Return whether that helped."""
-    if not isinstance(error, AttributeError) or not isinstance(error.obj, ModuleType):
+    if not isinstance(error.obj, ModuleType):
         return False
     with contextlib.suppress(ImportError):
         importlib.import_module(f"{error.obj.__name__}.{error.name}")

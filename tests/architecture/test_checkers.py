@@ -1,4 +1,4 @@
-"""The exempt list in .ruff.toml: the files that ruff and mypy skip."""
+"""The exempt list in .ruff.toml, which ruff and mypy skip, and a rule that ruff checks in part."""
 
 import configparser
 import re
@@ -31,6 +31,21 @@ class ExemptFilesTest(unittest.TestCase):
         paths = {path.relative_to(ROOT).as_posix() for path in source}
         skipped = {path for path in paths if re.search(settings["mypy"]["exclude"], path)}
         self.assertEqual(skipped, paths.intersection(exempt_files()))
+
+
+class AnnotationsTest(unittest.TestCase):
+    def test_one_module_evaluates_annotations(self):
+        """ruff bans the functions that do, but it skips the exempt files, and sees no attributes."""
+        evaluation = re.compile(
+            r"\.__(annotations|annotate|value|bound|constraints)__\b(?! = )"
+            r"|\b(inspect\.signature|get_type_hints)\(|\bannotationlib\b"
+        )
+        modules = [
+            path.relative_to(ROOT).as_posix()
+            for path in Path(ROOT, "raftnet").rglob("*.py")
+            if evaluation.search(path.read_text("utf-8"))
+        ]
+        self.assertEqual(modules, ["raftnet/annotations.py"])
 
 
 if __name__ == "__main__":

@@ -20,7 +20,7 @@ from pathlib import Path
 from types import NoneType, UnionType
 from typing import Any, SupportsFloat, SupportsInt
 
-from raftnet.annotations import limit_of, value_of
+from raftnet.annotations import UNKNOWN, limit_of, value_of
 from raftnet.input.dicts import FrozenDict
 from raftnet.tasks.serialization import (
     classes,
@@ -114,7 +114,12 @@ def _build(annotation: Any, mode: Mode) -> Convert:
     kind = typing.get_origin(annotation) or annotation
     args = typing.get_args(annotation)
     name = getattr(kind, "__name__", "")
-    if kind is Any or kind is object or isinstance(kind, str | typing.ForwardRef):
+    if (
+        kind is Any
+        or kind is object
+        or kind is UNKNOWN
+        or isinstance(kind, str | typing.ForwardRef)
+    ):
         return convert_untyped  # the type is unknown, or is a name that was not resolved
     if kind is None:
         return plain_converter(NoneType, mode)

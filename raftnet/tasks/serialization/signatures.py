@@ -220,7 +220,7 @@ class Signature:
 
         Raises TypeError if the function cannot take the call.
         """
-        signature = signature_of(self._function)
+        signature = self._python_signature()
         matchings, direct = self._matchings(signature, mode, arg_count, keywords)
         plans = []
         for matching in matchings:
@@ -233,6 +233,14 @@ class Signature:
             else:
                 plans.append(_Plan(argument_converters, matching=matching, doubt=doubt))
         return sorted(plans, key=lambda plan: plan.doubt)
+
+    def _python_signature(self) -> inspect.Signature:
+        try:
+            return signature_of(self._function)
+        except TypeError as error:  # Python reports no annotation of `f(price: "Decimal" | None)`
+            raise TypeError(
+                f"the annotations of {self.name} cannot be evaluated ({error}); correct them"
+            ) from None
 
     def _matchings(
         self, signature: inspect.Signature, mode: Mode, arg_count: int, keywords: abc.Sequence[str]
@@ -387,20 +395,23 @@ def _is_required(parameter: Parameter) -> bool:
 
 def result_annotation(function: Any) -> Any:
     """Return the type of a callable's result, after awaiting it. An unknown type is Any."""
-    # Every step of a workflow calls this, so an ordinary function has shortcuts. A decorator would
-    # have set an attribute such as __wrapped__.
-    is_undecorated = type(function) is FunctionType and not vars(function)
-    if not is_undecorated:
+    # Every step of a workflow calls this, so an ordinary function or method has shortcuts. A
+    # decorator would have set an attribute such as __wrapped__.
+    plain = function.__func__ if inspect.ismethod(function) else function
+    if type(plain) is not FunctionType or vars(plain):
         return _evaluate_result(function, _scope_of(function))
-    if function in _result_types:
-        return _result_types[function]
-    annotation = annotations_of(function).get("return", Any)
-    if annotation is None:
-        return NoneType
-    if isinstance(annotation, type):
-        return annotation
-    _result_types[function] = _evaluate_result(function, _scope_of(function))
-    return _result_types[function]
+    if plain in _result_types:
+        return _result_types[plain]
+    with contextlib.suppress(Exception):  # this evaluates annotations
+        annotation = annotations_of(plain).get("return", Any)
+        if annotation is None:
+            return NoneType
+        if isinstance(annotation, type):
+            return annotation
+    result_type = _evaluate_result(function, _scope_of(function))
+    if plain is function:  # the result of a method may be Self
+        _result_types[plain] = result_type
+    return result_type
 
 
 def _evaluate_result(function: Any, scope: Scope) -> Any:

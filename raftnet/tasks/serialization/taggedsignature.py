@@ -4,7 +4,6 @@ import functools
 from collections import abc
 from typing import Any
 
-from raftnet.annotations import signature_of
 from raftnet.tasks.serialization import tagged
 from raftnet.tasks.serialization.conversion import Mode
 from raftnet.tasks.serialization.notes import Note
@@ -44,4 +43,4 @@ class TaggedSignature(Signature):
         return []
 
     def _raise_unless_call_fits(self, mode: Mode, arg_count: int, *keywords: str) -> None:
-        self._matchings(signature_of(self._function), mode, arg_count, keywords)
+        self._matchings(self._python_signature(), mode, arg_count, keywords)
