@@ -37,9 +37,9 @@ def _load(origin: _Import, package: str | None) -> Any:
     module = importlib.import_module(origin.module, package)
     if origin.attribute is None:
         return module
-    if hasattr(module, origin.attribute):
-        return getattr(module, origin.attribute)
-    return importlib.import_module(f"{module.__name__}.{origin.attribute}")
+    if hasattr(module, "__path__") and not hasattr(module, origin.attribute):
+        return importlib.import_module(f"{module.__name__}.{origin.attribute}")
+    return getattr(module, origin.attribute)
 
 
 @functools.cache

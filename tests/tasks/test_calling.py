@@ -14,7 +14,7 @@ from tests.tasks.randomvalues import ID
 from tests.tasks.test_app import AppCase
 
 if TYPE_CHECKING:
-    from only_stubs import Fraction
+    from fractions import OnlyInStubs as Fraction
 
 
 @dataclasses.dataclass
@@ -139,7 +139,7 @@ class AdviceTest(AppCase):
             self.app.deploy()
             self.app.deploy()
         reasons = (
-            "'Fraction' cannot be imported: No module named 'only_stubs', in Share",
+            "'Fraction' cannot be imported: .* 'OnlyInStubs', in Share",
             "'Missing' is not defined",
         )
         for line, reason in zip(logs.output, reasons, strict=True):

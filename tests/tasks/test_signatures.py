@@ -14,7 +14,7 @@ from uuid import UUID, uuid4
 from raftnet.tasks.serialization.signatures import Signature, result_annotation
 
 if TYPE_CHECKING:
-    from only_stubs import Fraction
+    from fractions import OnlyInStubs as Fraction
 
 ID = UUID(int=1)
 
