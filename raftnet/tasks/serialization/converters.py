@@ -104,6 +104,11 @@ def for_annotation(annotation: Any, mode: Mode) -> Convert:
         return _build(annotation, mode)
 
 
+def forget() -> None:
+    """Empty the cache, so that the annotations of records and aliases are evaluated again."""
+    _build_cached.cache_clear()
+
+
 @functools.lru_cache(maxsize=4096)
 def _build_cached(annotation: Any, mode: Mode, _spelling: str | None) -> Convert:
     return _build(annotation, mode)
