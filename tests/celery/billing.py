@@ -3,11 +3,15 @@
 import os
 import signal
 import time
+from typing import TYPE_CHECKING
 
 from celery import shared_task
 from celery.exceptions import Ignore, Reject
 
 from tests.celery.shop import app, is_first_time
+
+if TYPE_CHECKING:
+    from celery import Task
 
 __all__ = ["app"]
 
@@ -15,7 +19,7 @@ FOR_EVER_S = 3600
 
 
 @shared_task(name="charge")
-def charge(number):
+def charge(number: int) -> None:
     raise KeyError(f"customer {number}")
 
 
@@ -25,7 +29,7 @@ def mail():
 
 
 @shared_task(name="fetch", bind=True, max_retries=1)
-def fetch(self):
+def fetch(self: Task) -> None:
     """Retries without passing the exception to Celery, and then fails."""
     try:
         raise TimeoutError("too slow")
@@ -39,7 +43,7 @@ def skip():
 
 
 @shared_task(name="postpone", acks_late=True, bind=True)
-def postpone(self):
+def postpone(self: Task) -> None:
     if is_first_time(self.request.id):
         raise Reject("not now", requeue=True)
 
@@ -55,5 +59,5 @@ def crash():
 
 
 @shared_task(name="nap")
-def nap(seconds):
+def nap(seconds: float) -> None:
     time.sleep(seconds)

@@ -9,7 +9,7 @@ import os
 import signal
 import time
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from celery import Celery, chord, current_app, current_task, shared_task, signals, signature
 from celery.exceptions import Reject
@@ -17,6 +17,12 @@ from kombu import Exchange, Queue
 from kombu.common import Broadcast
 
 import raftnet.celery  # noqa: F401
+
+if TYPE_CHECKING:
+    from celery.app.task import Task
+    from celery.canvas import Signature
+
+type Gate = str | None  # the name of a file that a task waits for
 
 POLL_S = 0.02
 QUEUES = [
@@ -63,12 +69,12 @@ def is_first_time(name):
 
 
 @shared_task(name="add")
-def add(x, y):
+def add(x: int, y: int) -> int:
     return x + y
 
 
 @shared_task(name="echo")
-def echo(value):
+def echo[T](value: T) -> T:
     return value
 
 
@@ -88,7 +94,7 @@ def large(size):
 
 
 @shared_task(name="note")
-def note(text, gate=None):
+def note[T](text: T, gate: Gate = None) -> T:
     """Record a run. With `gate`, then wait until a file of that name exists."""
     write_note(text)
     wait_for_gate(gate)
@@ -96,7 +102,7 @@ def note(text, gate=None):
 
 
 @shared_task(name="late_note", acks_late=True)
-def late_note(text, gate=None):
+def late_note[T](text: T, gate: Gate = None) -> T:
     return note(text, gate)
 
 
@@ -112,7 +118,7 @@ def _record_run(name):
 
 
 @shared_task(name="record")
-def record(name, gate):
+def record(name: str, gate: Gate) -> str:
     _record_run(name)
     wait_for_gate(gate)
     return name
@@ -125,20 +131,20 @@ def record_body(values, name):
 
 
 @shared_task(name="collect")
-def collect(values, text):
+def collect[T](values: list[T], text: str) -> list[T]:
     write_note(text)
     return values
 
 
 @shared_task(name="third_time_lucky", bind=True)
-def third_time_lucky(self):
+def third_time_lucky(self: Task) -> int:
     if self.request.retries < 2:
         raise self.retry(countdown=0.1)
     return self.request.retries
 
 
 @shared_task(name="note_and_retry", bind=True)
-def note_and_retry(self, text, countdown, revoke=False):
+def note_and_retry(self: Task, text: str, countdown: float, revoke: bool = False) -> None:
     """Record two attempts. With `revoke`, the task is revoked during the first one."""
     write_note(f"{text} {self.request.retries}")
     if revoke:
@@ -148,35 +154,35 @@ def note_and_retry(self, text, countdown, revoke=False):
 
 
 @shared_task(name="send")
-def send(task):
+def send(task: Signature) -> None:
     signature(task).delay()
 
 
 @shared_task(name="become", bind=True)
-def become(self, task):
+def become(self: Task, task: Signature) -> object:
     return self.replace(signature(task))
 
 
 @shared_task(name="progress", bind=True)
-def progress(self, gate):
+def progress(self: Task, gate: Gate) -> str:
     self.update_state(state="PROGRESS", meta={"done": 1})
     return note("started", gate)
 
 
 @shared_task(name="refuse", acks_late=True, bind=True)
-def refuse(self, requeue):
+def refuse(self: Task, requeue: bool) -> str:
     if self.request.delivery_info["redelivered"]:
         return "redelivered"
     raise Reject("not now", requeue=requeue)
 
 
 @shared_task(name="fan_out", bind=True)
-def fan_out(self, count):
+def fan_out(self: Task, count: int) -> object:
     return self.replace(chord([echo.s(number) for number in range(count)], echo.s()))
 
 
 @shared_task(name="recruit", bind=True)
-def recruit(self):
+def recruit(self: Task) -> str:
     self.add_to_chord(echo.s("recruit"))
     return "recruiter"
 

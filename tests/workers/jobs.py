@@ -12,8 +12,14 @@ import subprocess
 import sys
 import threading
 import time
+from typing import TYPE_CHECKING
 
 from raftnet.client import ErrorCode, RefusedError, Reject, Retry
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable
+
+    from raftnet import LeasedMessage
 
 FOREVER_S = 600
 setups = []
@@ -25,21 +31,21 @@ class FrozenError(Exception):
     pass
 
 
-def run(message):
+def run(message: LeasedMessage) -> object:
     name, *arguments = message.text.split(" ")
     return globals()[name](message, *arguments)
 
 
-async def run_async(message):
+async def run_async(message: LeasedMessage) -> None:
     await run(message)
 
 
-async def return_async(message):
+async def return_async(message: LeasedMessage) -> object:
     return run(message)
 
 
 @functools.wraps(run_async)
-def wrapped(message):
+def wrapped(message: LeasedMessage) -> Awaitable[None]:
     return run_async(message)
 
 
@@ -62,7 +68,7 @@ def create_loop():
 # --- plain jobs
 
 
-def nothing(message):
+def nothing(message: LeasedMessage) -> None:
     pass
 
 
@@ -82,7 +88,7 @@ def fail(message, text="no route"):
     raise ValueError(text)
 
 
-def fail_with_body(message):
+def fail_with_body(message: LeasedMessage) -> None:
     raise ValueError(message.text)
 
 
