@@ -1,19 +1,25 @@
 """An app whose jobs end in each way."""
 
 import time
+from typing import TYPE_CHECKING
 
 from raftnet.tasks import App, Reject, astep, current, gather, report, sleep, step
+
+if TYPE_CHECKING:
+    from raftnet.tasks import RunningJob
+
+type Order = int | str
 
 app = App("shop")
 app.configure(backoff=0)
 
 
 @app.task(keep=0)
-def mail(order: int | str) -> None:
+def mail(order: Order) -> None:
     pass
 
 
-def note_failure(*_) -> None:
+def note_failure(job: RunningJob, reason: str) -> None:
     pass
 
 
@@ -29,7 +35,7 @@ def succeed_at(attempt: int) -> None:
 
 
 @app.task(keep=0)
-def ship(order: int | str) -> None:
+def ship(order: Order) -> None:
     step("charge", str, "the card's number")
     sleep("cool down", 0)
     gather("mails", [mail.bind("ada"), mail.bind("bob")])
