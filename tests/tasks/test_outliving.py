@@ -2,7 +2,6 @@
 
 import asyncio
 import contextvars
-import functools
 import json
 import os
 import threading
@@ -56,7 +55,7 @@ class EndedRunTest(AppCase):
     def test_a_later_job_cannot_use_its_workflow(self):
         _, context = self.leave_context(fail)
         for call in (lambda: step("late", self.seen.append, 1), lambda: then(self.note.bind())):
-            self.start(functools.partial(context.run, call))
+            self.start(lambda call=call: context.run(call))
             self.assertRaisesRegex(RuntimeError, "of a run that has ended", self.cluster.run)
         self.assertEqual(self.seen, [])
 
