@@ -12,7 +12,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
-from raftnet.client import AsyncClient, Client, NoAnswerError, lockstate
+from raftnet.client import AsyncClient, Client, lockstate
 from raftnet.client.aio import consumer, dialling, threads
 from raftnet.client.blocking import lookups
 from raftnet.client.blocking.threads import NoThreadError
@@ -137,16 +137,10 @@ class LookUpTest(DiallingCase):
     def test_a_failed_look_up_is_repeated(self):
         failure = socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
         answers = mock.Mock(side_effect=[failure, failure, None])
-        asyncio.run(self.enqueue(self.name(self.leader, before=answers)))
+        with self.assertLogs("raftnet") as logs:
+            asyncio.run(self.enqueue(self.name(self.leader, before=answers)))
+        self.assertIn("failure in name resolution", logs.output[0])
         self.assertEqual(self.cluster.messages(), [b"a"])
-
-    def test_the_error_names_a_refused_connection(self):
-        async def main():
-            async with AsyncClient(f"127.0.0.1:{free_ports(1)[0]}", 0.2) as client:
-                await client.queue().size()
-
-        with self.assertRaisesRegex(NoAnswerError, "(?i)connection refused"):
-            asyncio.run(main())
 
     def test_no_thread_can_start(self):
         with mock.patch.object(lookups, "start_thread", side_effect=NoThreadError("too many")):

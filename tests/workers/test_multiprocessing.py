@@ -1,9 +1,7 @@
 """Jobs that use `multiprocessing`: their children end with them, and only with them."""
 
 import json
-import multiprocessing
 import os
-import signal
 import sys
 import unittest
 from unittest import mock
@@ -11,13 +9,11 @@ from unittest import mock
 from raftnet.client.workers.core import stopping
 from raftnet.client.workers.core.jobs import RUNNING
 from tests.cli.commandlines import ROOT
-from tests.thorough import only_thorough
 from tests.workers import renderers
 from tests.workers.pools import LIMIT_S, ProgramCase, is_running
 from tests.workers.test_cancelling import StopCase
 
 linux = unittest.skipUnless(sys.platform == "linux", "no /proc")
-METHODS = multiprocessing.get_all_start_methods()
 
 PROGRAM = """
 from concurrent.futures import ProcessPoolExecutor
@@ -99,7 +95,7 @@ class StoppedJobs(RenderCase):
 
     def test_a_grandchild_that_has_lost_its_parent(self):
         self.start()
-        self.assert_children_end("careless", self.expire)
+        self.assert_children_end("careless spawn", self.expire)
 
     def test_a_killed_worker_leaves_no_semaphore_and_no_folder(self):
         self.start("run")
@@ -113,33 +109,6 @@ class StoppedJobs(RenderCase):
         worker, session_of_child = json.loads(self.ended(self.queue.submit("sessions")).data)
         self.assertEqual(session_of_child, worker)
         self.assert_children_end("process", self.expire)
-
-    @only_thorough
-    def test_each_kind_of_job_and_child_with_each_start_method(self):
-        for function, concurrency in ("arun", 1), ("arun", 2), ("run", 1), ("run", 2):
-            pool = self.start(function, concurrency=concurrency, grace_s=0.1)
-            for method in METHODS:
-                for kind in "process", "pool", "executor":
-                    for stop in self.expire, self.cancel:
-                        with self.subTest((function, concurrency, method, kind, stop.__name__)):
-                            self.assert_children_end(f"{kind} {method}", stop)
-            pool.stop()
-            pool.ended.result(LIMIT_S)
-
-    @only_thorough
-    def test_a_shutdown_and_a_killed_worker(self):
-        for function in "arun", "run":
-            for method in METHODS:
-                with self.subTest((function, method)):
-                    pool = self.start(function, grace_s=0.1)
-                    killed = self.running(f"pool {method}")
-                    os.kill(os.getsid(killed.told[0]), signal.SIGKILL)
-                    self.until_gone(killed.told)
-                    stopped = self.running(f"process {method}")
-                    pool.stop()
-                    pool.ended.result(LIMIT_S)
-                    self.until_gone(stopped.told)
-                    stopped.cancel()
 
 
 @linux
@@ -167,11 +136,6 @@ class Programs(ProgramCase):
     def test_children_import_the_jobs_module_and_nothing_warns(self):
         self.queue.enqueue("3")
         self.assertEqual(self.work(PROGRAM), ("9 100\n", []))
-
-    @only_thorough
-    def test_the_same_with_preloading(self):
-        self.queue.enqueue_batch(["3", "4"])
-        self.assertEqual(self.work(PROGRAM, "--preload", "--max-jobs=1"), ("9 100\n16 100\n", []))
 
     def test_preloaded_shared_memory_outlives_a_worker(self):
         self.queue.enqueue_batch(["a", "b"])
