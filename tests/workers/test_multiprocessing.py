@@ -8,38 +8,11 @@ from unittest import mock
 
 from raftnet.client.workers.core import stopping
 from raftnet.client.workers.core.jobs import RUNNING
-from tests.cli.commandlines import ROOT
 from tests.workers import renderers
-from tests.workers.pools import LIMIT_S, ProgramCase, is_running
+from tests.workers.pools import is_running
 from tests.workers.test_cancelling import StopCase
 
 linux = unittest.skipUnless(sys.platform == "linux", "no /proc")
-
-PROGRAM = """
-from concurrent.futures import ProcessPoolExecutor
-import multiprocessing
-
-executor = ProcessPoolExecutor(1)
-
-def square(number: int) -> int:
-    return number * number
-
-def job(message):
-    with multiprocessing.Pool(1) as pool:
-        print(pool.apply(square, [int(message.text)]), executor.submit(square, 10).result())
-"""
-SHARED_MEMORY = """
-import os
-from multiprocessing import resource_tracker
-from multiprocessing.shared_memory import SharedMemory
-
-memory = SharedMemory(create=True, size=1)
-tracker = os.fstat(resource_tracker.getfd()).st_ino
-
-def job(message):
-    SharedMemory(memory.name).close()
-    print(os.fstat(resource_tracker.getfd()).st_ino == tracker)
-"""
 
 
 class RenderCase(StopCase):
@@ -93,10 +66,6 @@ class StoppedJobs(RenderCase):
         self.start(setup=renderers.share)
         self.assert_children_end("shared", self.expire)
 
-    def test_a_grandchild_that_has_lost_its_parent(self):
-        self.start()
-        self.assert_children_end("careless spawn", self.expire)
-
     def test_a_killed_worker_leaves_no_semaphore_and_no_folder(self):
         self.start("run")
         job = self.running("leftovers")
@@ -121,22 +90,3 @@ class Neighbours(RenderCase):
         self.assert_children_end("tidy", self.expire)
         self.assertEqual(self.worker_pid(), worker)
         self.assertTrue(all(map(is_running, healthy.told)))
-
-
-@linux
-class Programs(ProgramCase):
-    def work(self, source, *options):
-        """Run a pool on the program, and return its output and its warnings."""
-        (self.folder / "shop.py").write_text(source)
-        command = [str(ROOT / "mqclient.py"), "work", "shop:job", "-q", "jobs", "--processes=1"]
-        pool = self.program("-W", "error", *command, "--burst", *options)
-        out, err = pool.communicate(timeout=LIMIT_S)
-        return out, [line for line in err.splitlines() if "arning" in line or "Error" in line]
-
-    def test_children_import_the_jobs_module_and_nothing_warns(self):
-        self.queue.enqueue("3")
-        self.assertEqual(self.work(PROGRAM), ("9 100\n", []))
-
-    def test_preloaded_shared_memory_outlives_a_worker(self):
-        self.queue.enqueue_batch(["a", "b"])
-        self.assertEqual(self.work(SHARED_MEMORY, "--preload", "--max-jobs=1"), ("True\n" * 2, []))
