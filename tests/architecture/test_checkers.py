@@ -35,7 +35,7 @@ class ExemptFilesTest(unittest.TestCase):
 
 class AnnotationsTest(unittest.TestCase):
     def test_one_module_evaluates_annotations(self):
-        """ruff bans the functions that do, but it skips the exempt files, and sees no attributes."""
+        """ruff bans the functions that do, but skips the exempt files, and sees no attributes."""
         evaluation = re.compile(
             r"\.__(annotations|annotate|value|bound|constraints)__\b(?! = )"
             r"|\b(inspect\.signature|get_type_hints)\(|\bannotationlib\b"

@@ -1,7 +1,7 @@
 """A seeded generator of programs whose annotations mix the forms of today's Python.
 
-A program is the source of a module with an `app` and its tasks. Each task has the parameter `value`,
-appends it to `seen`, and returns it. A `Kind` is an annotation with an example of its values.
+A program is the source of a module with an `app` and its tasks. Each task has the parameter
+`value`, appends it to `seen`, and returns it. A `Kind` is an annotation with a sample value.
 """
 
 import dataclasses
