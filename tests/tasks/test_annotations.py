@@ -4,6 +4,7 @@ import dataclasses
 import datetime
 import decimal
 import importlib
+import logging
 import os
 import sys
 import tempfile
@@ -45,11 +46,14 @@ class ProgramCase(unittest.TestCase):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.enterContext(mock.patch.object(sys, "path", [str(self.folder), *sys.path]))
         self.addCleanup(self.unload)
+        silence = logging.NullHandler()  # for the warnings about types that cannot be known
+        logging.root.addHandler(silence)
+        self.addCleanup(logging.root.removeHandler, silence)
         self.write("goods", GOODS)
 
     def unload(self):
         for name, module in list(sys.modules.items()):
-            if str(vars(module).get("__file__")).startswith(str(self.folder)):
+            if str(getattr(module, "__dict__", {}).get("__file__")).startswith(str(self.folder)):
                 del sys.modules[name]
 
     def write(self, name, source):
@@ -57,6 +61,7 @@ class ProgramCase(unittest.TestCase):
         path.parent.mkdir(exist_ok=True)
         path.write_text(textwrap.dedent(source))
         importlib.invalidate_caches()
+        sys.modules.pop(name.removesuffix(".__init__"), None)  # another test may have left one
 
     def imported(self, source, name="shop"):
         """Return the module of a program, whose source follows HEAD."""

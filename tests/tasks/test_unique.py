@@ -6,6 +6,7 @@ import dataclasses
 import itertools
 from unittest import mock
 
+from raftnet.client.workers.control import Control
 from raftnet.tasks import Retry, TaskError, current, gather, sleep, then, tracing
 from raftnet.tasks.delivery import unique
 from tests.tasks.test_app import TRACE, AppCase
@@ -143,7 +144,7 @@ class DifferentCallsTest(AppCase):
     def test_headers_are_compared_but_not_traces_or_options(self):
         self.app.headers = lambda: {"tenant": "acme"}
         first = self.save.enqueue()
-        with tracing.incoming({"traceparent": TRACE}):
+        with tracing.incoming({"traceparent": TRACE}, Control()):
             self.assertEqual(self.save.using(priority=7, time_limit=5).enqueue(), first)
         self.app.headers = lambda: {"tenant": "globex"}
         self.assertNotEqual(self.save.enqueue(), first)
