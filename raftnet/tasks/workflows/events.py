@@ -18,6 +18,7 @@ import contextlib
 import json
 from typing import Any, NamedTuple
 
+from raftnet.client.values.events import is_envelope
 from raftnet.tasks.calls import Operation, dumps
 from raftnet.tasks.serialization import notes, scalars, tagged, values
 from raftnet.tasks.workflows.checkpoints import (
@@ -236,7 +237,7 @@ def encode(name: str, value: object, is_typed: bool = True) -> bytes:
     else:
         note = {}
         data = tagged.encode(value, subject, note)
-    if note or _is_envelope(data):  # a value that looks like an envelope needs a real one
+    if note or is_envelope(data):  # a value that looks like an envelope needs a real one
         return dumps({"value": data, notes.FIELD: notes.pack(note)})
     return dumps(data)
 
@@ -260,17 +261,13 @@ def decode(name: str, entry: dict[str, Any], annotation: Any) -> Any:
         raise TaskError(str(error)) from None
 
 
-def _is_envelope(data: Any) -> bool:
-    return type(data) is dict and data.keys() == {"value", notes.FIELD}
-
-
 def _entry_for(name: str, data: bytes) -> dict[str, Any]:
     """Parse an event's data, and return the entry that stores it. Raises TaskError for invalid
     JSON, which is possible because any program may have sent the event."""
     try:
         text = data.decode(json.detect_encoding(data), "surrogatepass")
         parsed = scalars.loads(text)
-        has_envelope = _is_envelope(parsed)
+        has_envelope = is_envelope(parsed)
         fields = parsed if has_envelope else {"value": parsed}
         entry = {field: values.decode(value, Any, "its value") for field, value in fields.items()}
     except (TypeError, ValueError, RecursionError) as error:
