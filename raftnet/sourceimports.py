@@ -19,13 +19,15 @@ class _Import(NamedTuple):
     attribute: str | None = None
 
 
-def import_name(name: str, module_names: abc.Mapping[str, Any]) -> Any:
+def import_name(name: str, module_names: dict[str, Any]) -> Any:
     """Import a name as a statement in the module with these variables does, and return it.
 
     Raises ImportError if there is no such statement, or if all of them fail.
     """
     problem = f"name {name!r} is not defined"
-    for origin in _imports_in(module_names.get("__file__") or "").get(name, ()):
+    path = module_names.get("__file__") or ""
+    linecache.lazycache(path, module_names)  # the source may be in a zip file
+    for origin in _imports_in(path).get(name, ()):
         try:
             return _load(origin, module_names.get("__package__"))
         except Exception as error:  # noqa: BLE001  # user code may raise anything

@@ -11,6 +11,7 @@ import tempfile
 import textwrap
 import unittest
 import uuid
+import zipfile
 from decimal import Decimal
 from pathlib import Path
 from unittest import mock
@@ -213,6 +214,27 @@ class NamesUnderTypeChecking(ProgramCase):
         self.load(source, name="store.tasks")
         self.post("add", *"12345")
         self.assert_seen(*map(Decimal, "12345"))
+
+    def test_sources_as_people_save_and_ship_them(self):
+        source = HEAD + textwrap.dedent("""
+            if TYPE_CHECKING:
+                from decimal import Decimal  # for the café
+
+            @app.task
+            def pay(amount: Decimal): ...
+        """)
+        files = {
+            "with_bom": source.replace("\n", "\r\n").encode("utf-8-sig"),
+            "in_latin": f"# coding: latin-1{source}".encode("latin-1"),
+        }
+        for name, data in files.items():
+            (self.folder / f"{name}.py").write_bytes(data)
+        with zipfile.ZipFile(self.folder / "shop.pyz", "w") as archive:
+            archive.writestr("zipped.py", source)
+        sys.path.insert(0, str(self.folder / "shop.pyz"))
+        importlib.invalidate_caches()
+        for name in (*files, "zipped"):
+            self.assertEqual(importlib.import_module(name).pay.bind(Decimal(1)).args, ["1"], name)
 
     def test_only_the_names_of_converted_values_are_imported(self):
         self.write("heavy", "class Model: ...")
