@@ -264,7 +264,7 @@ class KeysTest(unittest.TestCase):
     def test_a_value_too_large(self):
         status, _, err = self.run_words("kv", "put", "k", "-", given=bytes(1024 * 1024 + 1))
         self.assertEqual(status, 1)
-        self.assertIn("1048576", err)
+        self.assertIn("larger than 1 MiB, the maximum for a value", err)
 
     def test_cas(self):
         self.run_words("kv", "put", "k", "1")

@@ -73,7 +73,7 @@ class Startup(ProgramCase):
             MalformedError,
             (
                 r"^the module tests.workers.needs_setup cannot be imported: RuntimeError: the "
-                r"framework is not ready \(.*needs_setup.py, line 10\); .*--setup django:setup"
+                r"framework is not ready \(.*needs_setup.py, line 14\); .*--setup django:setup"
             ),
         ):
             self.burst(function=needs_setup.job)

@@ -129,7 +129,7 @@ class JobBase:
         check_callback(parse_float, "parse_float")
         state, data = yield from self._outcome(timeout_s)
         if state == "done":
-            return read_result(data, parse_float)
+            return read_result(data, parse_float or None)
         reason = data.decode("utf-8", "surrogateescape")
         text = f"failed: {reason[:_REASON_SHOWN_MAX]!r}"
         if state == "unknown":
