@@ -11,6 +11,8 @@ from raftnet.web.http.messages import Problem, Request, Response
 
 FOLDER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "static")
 INDEX = "index.html"
+_PRELOADS_PLACE = b"<!-- modules -->\n"  # in INDEX
+_WORKER = "worker.js"  # the only module that the page itself does not import
 _TYPES = {
     ".html": "text/html; charset=utf-8",
     ".css": "text/css; charset=utf-8",
@@ -33,16 +35,26 @@ class _File(NamedTuple):
     tag: str  # the ETag
 
 
+def _preloads(names: list[str]) -> bytes:
+    """Return the links with which a browser requests all modules at once, and not import by
+    import."""
+    modules = [name for name in names if name.endswith(".js") and name != _WORKER]
+    return "".join(f'<link rel="modulepreload" href="page/{name}">\n' for name in modules).encode()
+
+
 @cache
 def _files() -> dict[str, _File]:
     """Return all files by name. They are read only once, so that they still match each other after
     an update has replaced them on disk."""
     files = {}
-    for name in sorted(os.listdir(FOLDER)):
+    names = sorted(os.listdir(FOLDER))
+    for name in names:
         content_type = _TYPES.get(os.path.splitext(name)[1])
         if content_type is not None:
             with open(os.path.join(FOLDER, name), "rb") as file:
                 body = file.read()
+            if name == INDEX:
+                body = body.replace(_PRELOADS_PLACE, _preloads(names))
             compressed = gzip.compress(body, mtime=0)
             tag = f'"{hashlib.sha256(body).hexdigest()[:16]}"'
             files[name] = _File(content_type, body, compressed, tag)

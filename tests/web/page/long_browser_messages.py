@@ -230,7 +230,7 @@ class TabsTest(unittest.TestCase):
         page.click("text=Retry all 2")
         page.call("Network.setBlockedURLs", urls=["*/redrive*"])
         page.click("text=Retry 2")
-        page.sees("No response.")
+        page.sees("no response from the web process.")
         self.assertEqual(
             page.wait("document.querySelector('.tools .actions button:enabled')?.innerText"),
             "Retry all 2",

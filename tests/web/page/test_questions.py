@@ -54,7 +54,14 @@ class FilesTest(unittest.TestCase):
                 texts[name] = file.read()
         sent = {name: self.serve(name, "gzip, deflate, br").body for name in names}
         self.assertLess(sum(map(len, sent.values())), BYTES_MAX)
-        self.assertEqual({name: gzip.decompress(sent[name]).decode() for name in names}, texts)
+        received = {name: gzip.decompress(sent[name]).decode() for name in names}
+        preload = r'<link rel="modulepreload" href="page/(.*)">\n'
+        self.assertCountEqual(
+            [*re.findall(preload, received[files.INDEX]), "worker.js"],
+            [name for name in names if name.endswith(".js")],
+        )
+        received[files.INDEX] = re.sub(f"({preload})+", "<!-- modules -->\n", received[files.INDEX])
+        self.assertEqual(received, texts)
         found = set()
 
         class Links(HTMLParser):

@@ -1,7 +1,10 @@
 // The Cluster view: each node's Raft state, the actions on nodes, and the recent events. Terms are
 // shown as colours, and the latest log entries as squares.
 
-import {act, command, feed, sure} from "./ask.js";
+import {act} from "./acting.js";
+import {feed} from "./ask.js";
+import {command} from "./command.js";
+import {sure} from "./confirm.js";
 import {h} from "./dom.js";
 import {alarm, role, termFill} from "./nodes.js";
 import {number, size, moment as time} from "./text.js";
@@ -66,13 +69,13 @@ const numbers = node =>
   ].filter(([, value]) => value !== null && value !== undefined && value !== false);
 
 async function transfer(node) {
-  await act("POST", `cluster/leader?to=${encodeURIComponent(node.address)}`, {
+  await act("Make leader", "POST", `cluster/leader?to=${encodeURIComponent(node.address)}`, {
     done: () => `${node.address} is now the leader.`,
   });
 }
 
 async function snapshot(node) {
-  await act("POST", `cluster/snapshot?node=${encodeURIComponent(node.address)}`, {
+  await act("Take snapshot", "POST", `cluster/snapshot?node=${encodeURIComponent(node.address)}`, {
     done: () => `${node.address} has taken a snapshot.`,
   });
 }
@@ -85,7 +88,7 @@ async function remove(node) {
     text: "The node can rejoin only as a new, empty node. The other nodes keep all data.",
   });
   if (!isConfirmed) return;
-  await act("DELETE", `cluster/members/${encodeURIComponent(node.address)}`, {
+  await act("Remove node", "DELETE", `cluster/members/${encodeURIComponent(node.address)}`, {
     done: () => `${node.address} was removed.`,
   });
 }
@@ -94,20 +97,20 @@ async function add(event) {
   event.preventDefault();
   const form = event.target;
   const address = form.elements.address.value.trim();
-  const response = await act("PUT", `cluster/members/${encodeURIComponent(address)}`, {
+  const response = await act("Add node", "PUT", `cluster/members/${encodeURIComponent(address)}`, {
     done: () => `${address} is joining. It becomes a voter once it has caught up.`,
   });
   if (response?.ok) form.reset();
 }
 
 function row(node, moment, termOf, canAct) {
-  const button = (text, act, kind = null) =>
+  const button = (text, perform, kind = null) =>
     h(
       "button",
       {
         class: kind,
         disabled: !canAct,
-        onclick: () => act(node),
+        onclick: () => perform(node),
         "aria-label": `${text}: ${node.address}`,
       },
       text,

@@ -1,6 +1,6 @@
 // The forms that send a workflow the events that it waits for.
 
-import {act} from "./ask.js";
+import {act} from "./acting.js";
 import {h} from "./dom.js";
 import {encode, isUnnameable, name, visible} from "./text.js";
 
@@ -31,10 +31,15 @@ export function eventForms(path, id, redraw, reload) {
     problems.set(event, problem);
     redraw();
     if (problem) return;
-    const response = await act("POST", `queues/${path}/jobs/${id}/events/${encode(event)}`, {
-      body,
-      done: () => `Sent the event "${visible(event)}" to job ${id}.`,
-    });
+    const response = await act(
+      "Send event",
+      "POST",
+      `queues/${path}/jobs/${id}/events/${encode(event)}`,
+      {
+        body,
+        done: () => `Sent the event "${visible(event)}" to job ${id}.`,
+      },
+    );
     if (response?.ok) form.reset();
     reload();
   }

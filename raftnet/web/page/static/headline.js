@@ -1,6 +1,6 @@
 // The headline above each view: whether the cluster is healthy, and what to do if it is not.
 
-import {command} from "./ask.js";
+import {command} from "./command.js";
 import {h} from "./dom.js";
 import {clock, number} from "./text.js";
 

@@ -1,7 +1,8 @@
 // The editor of one key. It keeps the user's draft, and shows a conflict if another client changes
 // the key meanwhile.
 
-import {ofShard, sure} from "./ask.js";
+import {ofShard} from "./ask.js";
+import {sure} from "./confirm.js";
 import {h} from "./dom.js";
 import {errorAlert, loading} from "./parts.js";
 import {StoredKey} from "./storedkey.js";

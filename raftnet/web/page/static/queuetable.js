@@ -1,9 +1,10 @@
 // The table of queues. The server searches and sorts the queues, and returns one page at a time.
 
-import {command, feed, outdated} from "./ask.js";
+import {outdated} from "./ask.js";
+import {command} from "./command.js";
 import {h} from "./dom.js";
 import {aboutTotals} from "./figures.js";
-import {Pages} from "./pages.js";
+import {PagedFeed} from "./pagedfeed.js";
 import {errorAlert, loading} from "./parts.js";
 import {COLUMNS, cell} from "./queuecolumns.js";
 import {count, name, number, pausedMark} from "./text.js";
@@ -41,9 +42,7 @@ export class QueueTable {
   };
   #pageSize;
   #heading;
-  #redraw;
   #query = {find: "", order: "ready", onlyBacklog: false};
-  #pages = new Pages();
   #feed;
   #shownColumns = new Set(); // a column stays once it is shown, so that the others do not jump
   #element = null;
@@ -51,8 +50,7 @@ export class QueueTable {
   constructor({pageSize, heading = ""}, redraw) {
     this.#pageSize = pageSize;
     this.#heading = heading;
-    this.#redraw = redraw;
-    this.#feed = feed(this.#url(), redraw);
+    this.#feed = new PagedFeed(this.#url(), redraw, data => !data.queues.length);
   }
 
   look(moment) {
@@ -81,29 +79,12 @@ export class QueueTable {
     const {find, order, onlyBacklog} = this.#query;
     const parameters = new URLSearchParams({find, order, limit: this.#pageSize});
     if (onlyBacklog) parameters.set("backlog", "");
-    if (this.#pages.cursor) parameters.set("after", this.#pages.cursor);
     return `page/queues?${parameters}`;
-  }
-
-  #load() {
-    this.#feed.ask(this.#url());
-    this.#redraw();
   }
 
   #changeQuery(changes) {
     Object.assign(this.#query, changes);
-    this.#pages.reset();
-    this.#load();
-  }
-
-  #previousPage() {
-    this.#pages.previous();
-    this.#load();
-  }
-
-  #nextPage(cursor) {
-    this.#pages.next(cursor);
-    this.#load();
+    this.#feed.ask(this.#url());
   }
 
   // --- The keyboard
@@ -119,7 +100,9 @@ export class QueueTable {
   }
 
   #openFirstQueue() {
-    this.#element?.querySelector("tbody a")?.click();
+    this.#feed.whenCurrent(({queues: [first]}) => {
+      if (first) location.hash = `#/queues/${first.path}`;
+    });
   }
 
   // --- Drawing
@@ -200,17 +183,8 @@ export class QueueTable {
     );
   }
 
-  #drawPager({more: nextCursor, count: total}) {
-    const {isFirst, index} = this.#pages;
-    if (isFirst && !nextCursor) return null;
-    const before = index * this.#pageSize;
-    const last = Math.min(total, before + this.#pageSize);
-    return h(
-      "p",
-      {class: "pager"},
-      h("button", {disabled: isFirst, onclick: () => this.#previousPage()}, "Previous"),
-      h("span", {}, `${number(before + 1)} to ${number(last)}`),
-      h("button", {disabled: !nextCursor, onclick: () => this.#nextPage(nextCursor)}, "Next"),
-    );
+  #drawPager({queues}) {
+    const before = this.#feed.index * this.#pageSize;
+    return this.#feed.drawPager(`${number(before + 1)} to ${number(before + queues.length)}`);
   }
 }

@@ -1,6 +1,9 @@
 // The Schedules view: the schedules of all shards, and a button that enqueues a message now.
 
-import {act, command, feed, sure} from "./ask.js";
+import {act} from "./acting.js";
+import {feed} from "./ask.js";
+import {command} from "./command.js";
+import {sure} from "./confirm.js";
 import {h} from "./dom.js";
 import {errorAlert, loading} from "./parts.js";
 import {count, duration, isUnnameable, name, number, moment as time} from "./text.js";
@@ -18,7 +21,7 @@ async function run(each) {
     isSafe: true,
   };
   if (await sure(question))
-    await act("POST", `queues/${each.queue.path}/schedules/${each.path}/run`, {
+    await act("Run schedule", "POST", `queues/${each.queue.path}/schedules/${each.path}/run`, {
       done: id => `Enqueued message ${id.trim()}.`,
     });
 }

@@ -1,7 +1,8 @@
 // The form for a queue's settings. Fields follow the cluster until they are edited, and only the
 // edited ones are saved.
 
-import {act, problemOf} from "./ask.js";
+import {act} from "./acting.js";
+import {problemOf} from "./ask.js";
 import {draw, h} from "./dom.js";
 import {FIELD_GROUPS, jsonMember, placeholder, storedText} from "./settingfields.js";
 
@@ -60,7 +61,7 @@ class SettingsForm {
     event.preventDefault();
     const sent = [...this.#edits];
     const members = sent.map(([field, text]) => jsonMember(field, text));
-    const response = await act("PUT", `queues/${this.path}`, {
+    const response = await act("Save settings", "PUT", `queues/${this.path}`, {
       body: `{${members.join(",")}}`,
       done: () => "The settings were saved.",
       refused: () => true, // the form shows the error

@@ -1,7 +1,9 @@
 // One key as the cluster stores it: reads its value, and saves or deletes it. Each write names the
 // version that it replaces, so the server refuses it if another client has changed the key.
 
-import {act, problemOf, question, read, say} from "./ask.js";
+import {act} from "./acting.js";
+import {problemOf, question, read} from "./ask.js";
+import {say} from "./notices.js";
 
 const NOT_MODIFIED = 304;
 const NOT_FOUND = 404;
@@ -73,7 +75,7 @@ export class StoredKey {
 
   // Returns whether the text was saved.
   async save(text, replacedVersion) {
-    const response = await act("PUT", `kv/${this.#path}`, {
+    const response = await act("Save key", "PUT", `kv/${this.#path}`, {
       body: text,
       headers: replacedVersion ? {"If-Match": `"${replacedVersion}"`} : {"If-None-Match": "*"},
       done: version => `Saved: version ${version.trim()}.`,
@@ -86,7 +88,7 @@ export class StoredKey {
 
   // Returns whether the key was deleted.
   async delete() {
-    const response = await act("DELETE", `kv/${this.#path}`, {
+    const response = await act("Delete key", "DELETE", `kv/${this.#path}`, {
       headers: {"If-Match": `"${this.value.version}"`},
       done: () => "The key was deleted.",
     });

@@ -1,6 +1,7 @@
 // The Tasks view: each task's figures, the running jobs, and a search, for all shards.
 
-import {command, feed, get} from "./ask.js";
+import {feed, get} from "./ask.js";
+import {command} from "./command.js";
 import {h} from "./dom.js";
 import {errorAlert, loading, missing} from "./parts.js";
 import {runningJobs, scrollToRunningJobs} from "./runningjobs.js";
