@@ -282,23 +282,37 @@ class Page:
 
     # --- what its user does
 
-    def _find(self, selector: str) -> str:
-        """An expression for an element: by CSS, or `text=` and what a button or link says."""
+    def find(self, selector: str, disabled: bool = False) -> str:
+        """An expression for an enabled element, or for a disabled one: by CSS, or by `text=` and
+        what a button or link says."""
+        is_disabled = "Boolean(each.disabled || each.ariaDisabled === 'true')"
+        condition = f"{is_disabled} === {json.dumps(disabled)}"
         if not selector.startswith("text="):
-            return f"document.querySelector({json.dumps(selector)})"
+            first = f"document.querySelector({json.dumps(selector)})"
+            return f"[{first}].find(each => each && {condition})"
         text = json.dumps(selector.removeprefix("text="))
         return (
             "[...document.querySelectorAll('button, a, summary, label')].find("
-            "each => each.checkVisibility() && !each.disabled && "
-            f"each.innerText.trim() === {text})"
+            f"each => each.checkVisibility() && {condition} && each.innerText.trim() === {text})"
         )
+
+    def wait_disabled(self, selector: str) -> None:
+        """Wait until an element is shown, and disabled."""
+        self.wait(f"Boolean({self.find(selector, disabled=True)})")
+
+    def confirm(self) -> None:
+        """Confirm the dialog's question, after typing the name that it asks for."""
+        self.wait("document.querySelector('dialog[open] form')")
+        if name := self.run("document.querySelector('dialog label .exact')?.textContent"):
+            self.type("dialog input", name)
+        self.click("dialog .buttons button:last-child")
 
     def click(self, selector: str) -> None:
         """Click an element once it is enabled and a mouse would hit it in its middle.
 
         One script aims and clicks, so a redraw cannot move the element in between."""
         self.wait(f"""(each => {{
-            if (!each || each.disabled) return false;
+            if (!each) return false;
             each.scrollIntoView({{block: 'center'}});
             const box = each.getBoundingClientRect();
             const hit = document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2);
@@ -306,13 +320,13 @@ class Page:
             each.focus();
             each.click();
             return true;
-        }})({self._find(selector)})""")
+        }})({self.find(selector)})""")
 
     def type(self, selector: str, text: str) -> None:
         """Into a field, in the place of what is there."""
         self.wait(
             "(each => { each?.focus(); each?.select(); return each && each === document."
-            f"activeElement; }})({self._find(selector)})"
+            f"activeElement; }})({self.find(selector)})"
         )
         self.call("Input.insertText", text=text)
 
