@@ -191,7 +191,6 @@ async def _serve(
             service.observer,
             plots_path,
             arguments.read_only,
-            has_tokens,
             OtherShards(service.store, service.report_of),
         )
         replaced = service.page.replaced  # gets an error text if the cluster is replaced

@@ -26,7 +26,6 @@ from raftnet.web.page.messagelist import Clock, message_object, tab_of
 from raftnet.web.page.queues import link_to
 from raftnet.web.page.queueview import dead_queue
 from raftnet.web.page.routing import page_route
-from raftnet.wire.auth import Role
 from raftnet.wire.reservedkeys import JobKeys
 
 _LIMIT_S = 10.0
@@ -72,7 +71,6 @@ async def _job(call: Call, id: int) -> Object:
         state = "dead"
     else:
         state = tab_of(message)  # such as "ready" or "running"
-    grant = call.service.grant  # the rights of the request's token; None without tokens
     job: Object = {
         "queue": _link(call, call.queue.name),
         "stored_in": _link(call, queue.name),
@@ -85,7 +83,6 @@ async def _job(call: Call, id: int) -> Object:
         "result": excerpt(printable(stored.outcome.data), _RESULT_SHOWN),
         "progress": stored.progress,
         "parent": None,
-        "may_write": grant is None or grant.role >= Role.WRITE,
         "omitted": stored.omitted,  # the number of finished steps that are not listed
         "missing": stored.gaps,
         "steps": [_step_row(call, step, now) for step in stored.steps],

@@ -8,10 +8,13 @@ makes a JSON response.
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.statistics import ORDERS
 from raftnet.errors import MalformedError
+from raftnet.report.jsonforms import Object
+from raftnet.security.credentials import read_token
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import short
 from raftnet.web.api.routes import Parameter
+from raftnet.web.auth.tokenheader import token_of
 from raftnet.web.http.messages import Response
 from raftnet.web.page import (
     files,
@@ -46,6 +49,15 @@ def _period(call: Call) -> Period:
     return Period.of_span(stream_of(call).rings, call.given.get("span", 0))
 
 
+def _login(call: Call) -> Object | None:
+    """Return the name and role of the request's token, or None if the cluster has no tokens."""
+    grant = call.service.grant
+    if grant is None:
+        return None
+    name, _ = read_token(token_of(call.request))
+    return {"name": name, "role": grant.role.name.lower()}
+
+
 async def index(call: Call) -> Response:
     """Serve the dashboard's HTML."""
     return files.serve(files.INDEX, call.request)
@@ -58,7 +70,8 @@ async def file(call: Call) -> Response:
 
 async def stream(call: Call) -> Response:
     """Send the dashboard's live updates (moment.py) as server-sent events."""
-    return Response(200, stream_of(call).follow(), {"Content-Type": _EVENT_STREAM_TYPE})
+    updates = stream_of(call).follow(_login(call))
+    return Response(200, updates, {"Content-Type": _EVENT_STREAM_TYPE})
 
 
 async def events(call: Call) -> Response:

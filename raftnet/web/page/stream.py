@@ -43,13 +43,8 @@ class Stream:
         observer: Observer,
         plots: str | None,
         is_read_only: bool,
-        has_tokens: bool = False,
         other_shards: OtherShards | None = None,
     ) -> None:
-        # Added to every moment. It tells the dashboard that its users have to log in with a token.
-        self._login: Object = {}
-        if has_tokens:
-            self._login = {"login": True}
         self._other_shards = other_shards
         self.observer = observer
         self.is_read_only = is_read_only
@@ -73,7 +68,7 @@ class Stream:
     def of_shard(self, observer: Observer) -> Stream:
         """Return a stream with the same settings for another shard of the store, which `observer`
         polls. Its plots are kept in memory only."""
-        return Stream(observer, None, self.is_read_only, bool(self._login), self._other_shards)
+        return Stream(observer, None, self.is_read_only, self._other_shards)
 
     async def __aenter__(self) -> Self:
         self._task = asyncio.create_task(self._run())
@@ -127,7 +122,7 @@ class Stream:
             if self._other_shards and "shard" in moment:  # the cluster is one shard of a store
                 problems = await self._other_shards.problems(moment["shard"])
                 moment["findings"] = with_other_shards(moment["findings"], problems)
-            self._publish(moment | self._login)  # `_login` is empty unless the cluster has tokens
+            self._publish(moment)
 
     def _check_cluster(self, report: ClusterReport) -> None:
         """Detect that the cluster that this process first saw has been replaced: another cluster
@@ -198,9 +193,11 @@ class Stream:
             self._encoded_changes[number] = event
         return event
 
-    async def follow(self) -> AsyncGenerator[bytes]:
-        """Yield the server-sent events for one watcher: the first moment in full, and then the
-        changes."""
+    async def follow(self, login: Object | None = None) -> AsyncGenerator[bytes]:
+        """Yield the server-sent events for one watcher: its `login`, if it has one, the first
+        moment in full, and then the changes."""
+        if login:
+            yield b"event: login\ndata: " + json.dumps(login).encode() + b"\n\n"
         self._watchers += 1
         sent_number = 0
         try:

@@ -476,6 +476,7 @@ class SecuredTest(unittest.TestCase):
         page, root = self.page, self.web.root
         page.log_in(f"{self.web.url}/#/queues/jobs", self.web.token("writer"))
         page.sees("live, ")
+        page.sees("writer (write)")
         self.assertTrue(page.run("isSecureContext && !!window.SharedWorker"))
         self.assertFalse([each for each in page.requests if each.endswith("/stream")])
         self.send("from the page")
@@ -489,18 +490,14 @@ class SecuredTest(unittest.TestCase):
         self.assertEqual(page.errors, [])
         page.run("location.hash = '#/'")
         root.revoke_token("writer")
-        page.sees("Stale since")
-        page.sees("If your token was revoked or has expired, reload to log in.")
+        page.sees("Your token was revoked or has expired.")
+        page.sees("Logged out")
+        self.assertNotRegex(page.text, "not responding|writer")
 
     def test_a_read_token_is_told_why_it_cannot_send(self):
         self.page.log_in(f"{self.web.url}/#/queues/empty", self.web.token("reader", "read"))
-        self.send("x")
-        self.page.sees(
-            "Failed: your token has the read role, but this request needs the write role"
-        )
-        self.page.run(f"location.hash = '{_waiting_job(self.web.root)}'")
-        self.page.sees("Your token has the read role, so it cannot send events.")
-        self.assertTrue(self.page.run("document.querySelector('.send-events button').disabled"))
+        self.page.sees("Your token has the read role. The actions here need the write role.")
+        self.page.wait_disabled("text=Enqueue")
 
     def test_a_refused_event_keeps_its_typed_value(self):
         page = self.page

@@ -6,6 +6,7 @@ import {draw, h} from "./dom.js";
 import {asDisconnected, briefHeadline, fullHeadline, problemCount} from "./headline.js";
 import {listen} from "./live.js";
 import {loading} from "./parts.js";
+import {restriction} from "./rights.js";
 import {Router} from "./router.js";
 import {handleShortcut} from "./shortcuts.js";
 
@@ -15,11 +16,11 @@ const dialog = document.getElementById("question");
 const router = new Router(redraw);
 
 let moment = null; // the latest one
-let isLive = false; // whether the stream of moments is connected
+let outage = {}; // why the stream of moments is down, or null while it is connected
 let loadedVersion = null; // of the dashboard's files
 let isDrawScheduled = false;
 
-const isStale = () => moment !== null && !isLive;
+const isStale = () => moment !== null && outage !== null;
 
 // --- Drawing
 
@@ -39,18 +40,19 @@ function updateNotice() {
 
 function drawAll() {
   document.documentElement.classList.toggle("stale", isStale());
-  drawBar(router.section, moment, isLive);
+  drawBar(router.section, moment, outage);
   if (!moment) {
     draw(main, loading());
     return;
   }
-  const shown = isLive ? moment : asDisconnected(moment);
-  const canAct = isLive && !moment.read_only;
+  const shown = outage ? asDisconnected(moment, outage) : moment;
+  const whyDisabled = restriction(moment, router.section);
+  const canAct = !outage && !whyDisabled;
   draw(announcement, shown.findings[0].headline);
   draw(
     main,
     moment.page !== loadedVersion && updateNotice(),
-    moment.read_only && h("p", {class: "about"}, "This dashboard is read-only."),
+    whyDisabled && h("p", {class: "about"}, whyDisabled),
     router.section.hasFullHeadline ? fullHeadline(shown) : briefHeadline(shown),
     router.view.draw(shown, canAct),
   );
@@ -82,10 +84,10 @@ function navigate() {
   return isTabChange;
 }
 
-// `received` is null if the stream is down.
+// `received` is a moment, or has only the field `outage` if the stream is down.
 function onMoment(received) {
-  isLive = received !== null;
-  if (isLive) {
+  outage = received.outage ?? null;
+  if (!outage) {
     moment = received;
     loadedVersion ??= moment.page;
     if (!document.hidden) router.view.look(moment);

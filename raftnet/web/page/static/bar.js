@@ -1,4 +1,4 @@
-// The bar at the top of the dashboard: links to the sections, and the state of the connection.
+// The bar at the top of the dashboard: links to the sections, the login, and the state of the connection.
 
 import {draw, h} from "./dom.js";
 import {SECTIONS} from "./router.js";
@@ -6,23 +6,33 @@ import {clock} from "./text.js";
 
 const bar = document.getElementById("bar");
 
-function connectionText(moment, isLive) {
-  if (isLive) return `live, ${clock(moment.time)}`;
+function connectionText(moment, outage) {
+  if (!outage) return `live, ${clock(moment.time)}`;
+  if (outage.isLoggedOut) return "Logged out";
   return moment ? `Stale since ${clock(moment.time)}, reconnecting` : "Connecting";
 }
+
+const loginText = ({name, role}) =>
+  h("span", {class: "login", title: `Logged in as ${name}`}, `${name} (${role})`);
 
 function sectionLink({path, title}, current) {
   const props = {key: path, href: `#/${path}`, "aria-current": path === current.path && "page"};
   return h("a", props, title);
 }
 
-export function drawBar(currentSection, moment, isLive) {
+export function drawBar(currentSection, moment, outage) {
   const links = SECTIONS.map(section => sectionLink(section, currentSection));
   draw(
     bar,
     h("b", {}, moment?.shard ? `raftnet shard ${moment.shard}` : "raftnet"),
     h("nav", {"aria-label": "Views"}, links),
-    h("span", {class: `state ${isLive ? "live" : ""}`}, h("i"), connectionText(moment, isLive)),
+    h(
+      "span",
+      {class: `state ${outage ? "" : "live"}`},
+      moment?.login && !outage?.isLoggedOut && loginText(moment.login),
+      h("i"),
+      connectionText(moment, outage),
+    ),
   );
 }
 

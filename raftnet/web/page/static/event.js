@@ -85,9 +85,7 @@ export function eventForms(path, id, redraw, reload) {
       "section",
       {key: "events", class: "send-events"},
       h("h2", {}, "Send an event"),
-      !job.may_write &&
-        h("p", {class: "about"}, "Your token has the read role, so it cannot send events."),
-      awaited.map(step => form(step.name, canAct && job.may_write)),
+      awaited.map(step => form(step.name, canAct)),
     );
   };
 }

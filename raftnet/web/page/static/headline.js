@@ -54,12 +54,17 @@ export function briefHeadline({findings: [first]}) {
 }
 
 // Returns the moment with its outdated findings replaced by one that says that the stream is down.
-export function asDisconnected(moment) {
-  const steps = [
-    ["The web process is not responding. The dashboard will reconnect automatically."],
-  ];
-  if (moment.login) steps.push(["If your token was revoked or has expired, reload to log in."]);
-  const headline = `No updates since ${clock(moment.time)}.`;
+export function asDisconnected(moment, {isLoggedOut, problem}) {
+  let headline = `No updates since ${clock(moment.time)}.`;
+  const cause = problem
+    ? `The web process reports: ${problem}.`
+    : "The web process is not responding.";
+  let advice = `${cause} The dashboard will reconnect automatically.`;
+  if (isLoggedOut) {
+    headline = "Your token was revoked or has expired.";
+    advice = "Reload the page to log in with another token.";
+  }
+  const steps = [[advice]];
   return {...moment, news: null, findings: [{kind: "lost", level: "lost", headline, steps}]};
 }
 

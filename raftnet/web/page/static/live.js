@@ -1,4 +1,4 @@
-// The moments of the cluster, as they come. `told` gets each, and null when the stream is down.
+// The moments of the cluster, as they come. `told` gets each, and each outage of the stream.
 
 import {follow, SHARD_QUERY} from "./stream.js";
 

@@ -25,14 +25,15 @@ import {open as task} from "./task.js";
 import {open as tasks} from "./tasks.js";
 import {isUnnameable} from "./text.js";
 
+// `role` is the lowest role for the actions of a section, if that is not "write".
 export const SECTIONS = [
-  {path: "", title: "Overview", open: overview, hasFullHeadline: true},
+  {path: "", title: "Overview", open: overview, role: "read", hasFullHeadline: true},
   {path: "queues", title: "Queues", open: queues},
   {path: "tasks", title: "Tasks", open: tasks},
-  {path: "workers", title: "Workers", open: workers},
+  {path: "workers", title: "Workers", open: workers, role: "read"},
   {path: "schedules", title: "Schedules", open: schedules},
-  {path: "cluster", title: "Cluster", open: cluster, hasFullHeadline: true},
-  {path: "log", title: "Log", open: log},
+  {path: "cluster", title: "Cluster", open: cluster, role: "admin", hasFullHeadline: true},
+  {path: "log", title: "Log", open: log, role: "read"},
   {path: "keys", title: "Keys", open: keys},
 ];
 
