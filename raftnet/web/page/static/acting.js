@@ -9,16 +9,24 @@ const CHECK_FIRST = "The action may have succeeded, so check before you retry.";
 
 const pending = new Set();
 
-// Returns the response. Throws if it is unknown whether the cluster has executed the request.
-export async function send(name, method, path, {body, headers} = {}) {
+// Returns the promise's result, and shows a notice while that takes long.
+export async function waitFor(name, promise) {
   let endNotice = () => {};
   const timer = setTimeout(() => {
     endNotice = sayMeanwhile(`${name}: waiting for the cluster …`);
   }, SLOW_MS);
+  try {
+    return await promise;
+  } finally {
+    clearTimeout(timer);
+    endNotice();
+  }
+}
+
+// Returns the response. Throws if it is unknown whether the cluster has executed the request.
+export async function send(name, method, path, {body, headers} = {}) {
   const url = path.startsWith("cluster/") ? ofShard(path) : path;
-  const response = await fetch(url, {method, body, headers}).catch(() => null);
-  clearTimeout(timer);
-  endNotice();
+  const response = await waitFor(name, fetch(url, {method, body, headers})).catch(() => null);
   if (!response) throw new Error(`${name}: no response from the web process. ${CHECK_FIRST}`);
   if (response.status === UNKNOWN_OUTCOME) {
     throw new Error(`${name}: no response from the cluster. ${CHECK_FIRST}`);

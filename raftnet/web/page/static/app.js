@@ -4,6 +4,7 @@
 import {drawBar, pulse} from "./bar.js";
 import {draw, h} from "./dom.js";
 import {asDisconnected, briefHeadline, fullHeadline, problemCount} from "./headline.js";
+import {followAddress} from "./leaving.js";
 import {listen} from "./live.js";
 import {loading} from "./parts.js";
 import {restriction} from "./rights.js";
@@ -108,7 +109,7 @@ addEventListener("keydown", event => {
   if (!dialog.open) handleShortcut(event, router.view);
 });
 
-addEventListener("hashchange", () => {
+followAddress(router, () => {
   const isTabChange = navigate();
   if (!isTabChange) main.focus({preventScroll: true}); // so that a screen reader starts there
 });

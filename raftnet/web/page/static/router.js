@@ -8,6 +8,7 @@
 // draw(moment, canAct)  returns the view's elements
 // end()                 stops the view's requests
 // move(parts)           optional: returns true if the view has switched to the new address itself
+// hasDraft              optional: true while it has unsaved changes, so that leaving.js asks
 // back                  optional: the address that the Escape key opens
 // keys                  optional: handlers of keys, by the name of the key
 
@@ -65,6 +66,14 @@ export class Router {
 
   constructor(redraw) {
     this.#redraw = redraw;
+  }
+
+  // Returns whether going to this address would lose unsaved changes. A queue keeps them when only
+  // its tab changes.
+  dropsDraft(hash) {
+    const {subject} = parseAddress(hash);
+    const isTabChange = subject !== null && subject === this.#subject;
+    return Boolean(this.view.hasDraft) && !isTabChange;
   }
 
   // Returns whether it has opened a new view, and whether only a queue's tab has changed.
