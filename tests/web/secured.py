@@ -1,6 +1,8 @@
 """A cluster with a secret, and `raftnet web --https` in front of it with a read token."""
 
+import base64
 import contextlib
+import hashlib
 import http.client
 import os
 import ssl
@@ -66,6 +68,15 @@ class Secured(contextlib.ExitStack):
         self.url = line.split()[-1].rstrip("/")
         self.port = int(self.url.rpartition(":")[2])
         self.context = ssl.create_default_context(cafile=self.certificate)
+
+    def trusting_flag(self):
+        """Return the flag with which Chromium trusts the key of this one certificate."""
+        key_file = self.certificate.replace("cert.pem", "key.pem")
+        key = subprocess.check_output(
+            ["openssl", "pkey", "-pubout", "-outform", "der", "-in", key_file]
+        )
+        digest = base64.b64encode(hashlib.sha256(key).digest()).decode()
+        return f"--ignore-certificate-errors-spki-list={digest}"
 
     def log(self):
         """Return what the web process has written to stderr."""

@@ -4,6 +4,7 @@ take snapshots.
 `call.names` has the path parameters, and `call.given` the query parameters.
 """
 
+from raftnet.client.admin.changes import is_node_id
 from raftnet.client.values.checks import U64_MAX
 from raftnet.input.addresses import read_address
 from raftnet.web.api import answers, nodes
@@ -46,8 +47,11 @@ async def add(call: Call) -> Response:
 
 
 async def remove(call: Call) -> Response:
-    """Remove a node permanently."""
-    change = await call.client.remove(_address(call))
+    """Remove a node permanently. The path has its address or its id."""
+    member = call.name("address")
+    if not is_node_id(member):
+        member = _address(call)
+    change = await call.client.remove(member)
     return answers.line(change.text)
 
 
@@ -107,7 +111,7 @@ ROUTES = (
         "DELETE",
         "/cluster/members/{address}",
         remove,
-        "remove a node permanently",
+        "remove a node permanently; a node id can replace the address",
         _text_answer("a summary of the change"),
     ),
     Route(

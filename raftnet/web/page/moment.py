@@ -17,6 +17,7 @@ from raftnet.wire.address import parse_address
 
 # These fields of a node are copied from the report's status.
 _COPIED = (
+    "node_id",
     "address",
     "term",
     "voter",

@@ -139,10 +139,18 @@ class Browser:
                 self.pages[message["sessionId"]].note(message["method"], message["params"])
 
     def open(
-        self, url: str = "about:blank", width: int = 1440, height: int = 900, window: bool = False
+        self,
+        url: str = "about:blank",
+        width: int = 1440,
+        height: int = 900,
+        window: bool = False,
+        own_logins: bool = False,
     ) -> Page:
-        """A new tab, which hides the others; or a window, which does not."""
-        target = self.call("Target.createTarget", url="about:blank", newWindow=window)["targetId"]
+        """A new tab, which hides the others; or a window, which does not. With `own_logins`, it
+        shares no login with the others."""
+        context = self.call("Target.createBrowserContext") if own_logins else {}
+        created = self.call("Target.createTarget", url="about:blank", newWindow=window, **context)
+        target = created["targetId"]
         session = self.call("Target.attachToTarget", targetId=target, flatten=True)["sessionId"]
         page = self.pages[session] = Page(self, session, target)
         for domain in ("Page", "Runtime", "Log", "Network"):
@@ -295,6 +303,10 @@ class Page:
             "[...document.querySelectorAll('button, a, summary, label')].find("
             f"each => each.checkVisibility() && {condition} && each.innerText.trim() === {text})"
         )
+
+    def wait_enabled(self, selector: str) -> None:
+        """Wait until an element is shown, and enabled."""
+        self.wait(f"Boolean({self.find(selector)})")
 
     def wait_disabled(self, selector: str) -> None:
         """Wait until an element is shown, and disabled."""

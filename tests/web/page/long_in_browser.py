@@ -4,17 +4,13 @@
 browser takes long to start. Response times are reported to .ci/measure.
 """
 
-import base64
-import hashlib
 import http.server
 import os
-import subprocess
 import threading
 import time
 import unittest
 from urllib.parse import quote
 
-from raftnet.localcluster.processes import free_ports
 from raftnet.wire.reservedkeys import OwnKey
 from tests.support import forks, timelimits
 from tests.web.page.browser import MISSING, PROGRAM, Browser
@@ -280,6 +276,14 @@ class PageTest(unittest.TestCase):
         self.assertLessEqual(len(written), after.term - before.term, written)
         timelimits.at_most("dashboard: elections while it is open", after.term - before.term, 0)
 
+    def test_a_phone_shows_all_views_in_readable_text(self):
+        self.page.resize(320, 700)
+        links = self.page.run("""[...document.querySelectorAll('#bar nav a')].map(link => [
+            parseFloat(getComputedStyle(link).fontSize), link.getBoundingClientRect().right])""")
+        self.assertEqual(len(links), 8)
+        self.assertGreaterEqual(min(size for size, _ in links), 14)
+        self.assertLessEqual(max(right for _, right in links), 320)
+
     def test_many_tabs(self):
         pages = [self.open("queues") for _ in range(8)]
         for page in pages:
@@ -328,38 +332,6 @@ class PageTest(unittest.TestCase):
         )
         # What the browser itself says of connections that it did not get.
         page.errors = [error for error in page.errors if "ERR_" not in error]
-
-
-@unittest.skipIf(PROGRAM is None, MISSING)
-class MembersTest(unittest.TestCase):
-    """What changes the cluster."""
-
-    def test_lead_snapshot_add_and_remove(self):
-        with Whole(3) as whole, Browser() as browser:
-            page = browser.open(f"{whole.url}#/cluster")
-            term = whole.client.leader_status().term
-            page.click("text=Make leader")
-            page.sees("is now the leader.")
-            page.wait(
-                "[...document.body.innerText.matchAll(/became leader in term (\\d+)/g)].some("
-                f"found => Number(found[1]) > {term})"
-            )
-            page.click("text=Take snapshot")
-            page.sees("has taken a snapshot.")
-            (port,) = free_ports(1)
-            new = f"127.0.0.1:{port}"
-            whole.cluster.add(new, [new]).start().wait_ready()
-            page.click("text=Add a node")
-            page.type("input[name=address]", new)
-            page.press("Enter")
-            page.sees(f"{new} joined")
-            self.assertEqual(len(whole.client.members()), 4)
-            page.click(f"[aria-label='Remove: {new}']")
-            page.type("dialog input", new)
-            page.press("Enter")
-            page.sees(f"{new} was removed")
-            self.assertEqual(len(whole.client.members()), 3)
-            self.assertEqual(page.errors, [])
 
 
 @unittest.skipIf(PROGRAM is None, MISSING)
@@ -441,21 +413,9 @@ class SecuredTest(unittest.TestCase):
         cls.web = cls.enterClassContext(Secured(1, "--allowed-host", "localhost"))
 
     def setUp(self):
-        key = subprocess.check_output(
-            [
-                "openssl",
-                "pkey",
-                "-pubout",
-                "-outform",
-                "der",
-                "-in",
-                self.web.certificate.replace("cert.pem", "key.pem"),
-            ]
-        )
-        digest = base64.b64encode(hashlib.sha256(key).digest()).decode()
         self.page = self.enterContext(
             Browser(
-                f"--ignore-certificate-errors-spki-list={digest}",
+                self.web.trusting_flag(),
                 "--host-resolver-rules=MAP localhost 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
             )
         ).open()

@@ -15,8 +15,8 @@ from tests.support import launch
 class Whole:
     """A context manager. `client` is one of the cluster, `url` where the page is."""
 
-    def __init__(self, nodes: int = 3, *arguments: str):
-        self.cluster = LocalCluster(nodes)
+    def __init__(self, nodes: int = 3, *arguments: str, node_arguments=()):
+        self.cluster = LocalCluster(nodes, arguments=node_arguments)
         self.web = launch.Web(self.cluster, *arguments)
         self.address = self.web.address
         self.url = f"http://{self.address}/"

@@ -1,11 +1,9 @@
 // The Cluster view: each node's Raft state, the actions on nodes, and the recent events. Terms are
 // shown as colours, and the latest log entries as squares.
 
-import {act} from "./acting.js";
 import {feed} from "./ask.js";
-import {command} from "./command.js";
-import {sure} from "./confirm.js";
 import {h} from "./dom.js";
+import {addNodeForm, nodeButtons} from "./nodeactions.js";
 import {alarm, role, termFill} from "./nodes.js";
 import {number, size, moment as time} from "./text.js";
 
@@ -68,53 +66,7 @@ const numbers = node =>
     ["Memory", node.memory !== null && size(node.memory)],
   ].filter(([, value]) => value !== null && value !== undefined && value !== false);
 
-async function transfer(node) {
-  await act("Make leader", "POST", `cluster/leader?to=${encodeURIComponent(node.address)}`, {
-    done: () => `${node.address} is now the leader.`,
-  });
-}
-
-async function snapshot(node) {
-  await act("Take snapshot", "POST", `cluster/snapshot?node=${encodeURIComponent(node.address)}`, {
-    done: () => `${node.address} has taken a snapshot.`,
-  });
-}
-
-async function remove(node) {
-  const isConfirmed = await sure({
-    title: "Remove this node?",
-    name: node.address,
-    button: "Remove",
-    text: "The node can rejoin only as a new, empty node. The other nodes keep all data.",
-  });
-  if (!isConfirmed) return;
-  await act("Remove node", "DELETE", `cluster/members/${encodeURIComponent(node.address)}`, {
-    done: () => `${node.address} was removed.`,
-  });
-}
-
-async function add(event) {
-  event.preventDefault();
-  const form = event.target;
-  const address = form.elements.address.value.trim();
-  const response = await act("Add node", "PUT", `cluster/members/${encodeURIComponent(address)}`, {
-    done: () => `${address} is joining. It becomes a voter once it has caught up.`,
-  });
-  if (response?.ok) form.reset();
-}
-
 function row(node, moment, termOf, canAct) {
-  const button = (text, perform, kind = null) =>
-    h(
-      "button",
-      {
-        class: kind,
-        disabled: !canAct,
-        onclick: () => perform(node),
-        "aria-label": `${text}: ${node.address}`,
-      },
-      text,
-    );
   return h(
     "li",
     {key: node.address, class: `node ${node.dead ? "dead" : ""} ${alarm(moment)}`},
@@ -139,13 +91,7 @@ function row(node, moment, termOf, canAct) {
           h("div", {key: title}, h("dt", {}, title), h("dd", {}, value)),
         ),
       ),
-    h(
-      "p",
-      {class: "buttons"},
-      !node.error && !node.leads && node.voter && button("Make leader", transfer),
-      !node.error && button("Take snapshot", snapshot),
-      node.member && button("Remove", remove, "danger"),
-    ),
+    nodeButtons(node, moment, canAct),
   );
 }
 
@@ -167,34 +113,6 @@ function legend() {
   });
   const introduction = "Each square is a log entry, with the newest on the right. ";
   return h("p", {class: "legend"}, introduction, signs);
-}
-
-function addNodeForm(joinCommand, canAct) {
-  const disabled = !canAct;
-  const input = h("input", {
-    name: "address",
-    required: true,
-    placeholder: "10.0.0.4:5001",
-    disabled,
-  });
-  return h(
-    "details",
-    {},
-    h("summary", {}, "Add a node"),
-    h("p", {}, "Start the new node on its machine, with an empty data directory:"),
-    command(joinCommand),
-    h(
-      "p",
-      {},
-      "The node joins automatically. If you started it without --join, enter its address:",
-    ),
-    h(
-      "form",
-      {class: "send", onsubmit: add},
-      h("label", {}, h("span", {}, "Address"), input),
-      h("button", {class: "main", disabled}, "Add"),
-    ),
-  );
 }
 
 const eventRow = event =>
@@ -232,7 +150,7 @@ export function open(_, redraw) {
         h("h2", {}, "Nodes"),
         legend(),
         h("ul", {class: "nodes"}, rows),
-        addNodeForm(moment.join, canAct),
+        addNodeForm(moment, canAct),
         h("h2", {}, "Events"),
         events.data && eventList(events.data),
       ];
