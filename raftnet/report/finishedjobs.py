@@ -6,9 +6,11 @@ of a workflow also lists the workflow's *steps*.
 
 from raftnet.client.calls.historysearch import Period
 from raftnet.client.values.history import MESSAGE_BYTES, Record
+from raftnet.client.values.searchtext import as_bytes
 from raftnet.report.jobtexts import Step
 from raftnet.report.jsonforms import Object, printable, text_object
 from raftnet.report.statusview import duration
+from raftnet.report.storedcalls import stored_call
 
 STATUS_TEXTS = {
     "done": "is done",
@@ -37,6 +39,16 @@ def record_object(record: Record) -> Object:
         "size": record.size,
         **text_object("text", as_bytes(record.message)),
     }
+
+
+def record_call(record: Record) -> str:
+    """Return a record's task with its arguments, such as `resize(800)`. For a message that names no
+    task, return the message's text."""
+    stored = stored_call(as_bytes(record.message))
+    if not stored.task:
+        return stored.arguments
+    # Prefer the name that the worker pool recorded to the one in the message.
+    return f"{as_text(record.task) or stored.task}({stored.arguments})"
 
 
 def step_rows(record: Record) -> list[Step]:
@@ -77,15 +89,6 @@ def searched_text(find: str) -> str:
 def _age(time: float, now: float) -> str:
     """Return the time since a Unix time as text, in whole seconds and at least one."""
     return duration(1000 * max(1, round(now - time)))
-
-
-def as_bytes(text: str) -> bytes:
-    """Encode a record's text. The surrogates that stand for invalid UTF-8 become the original bytes
-    again. If the text has any other lone surrogate, all surrogates are written as escapes."""
-    try:
-        return text.encode("utf-8", "surrogateescape")
-    except UnicodeEncodeError:
-        return text.encode("utf-8", "backslashreplace")
 
 
 def as_text(text: str) -> str:

@@ -45,6 +45,19 @@ def stored_call(preview: bytes) -> StoredCall:
     return StoredCall(task, shown(preview, _ARGUMENTS_MAX))
 
 
+def call_text(body: bytes) -> str:
+    """Return the call in a message as listings show it, or "" if the message is not a call."""
+    if body.startswith(MARK):
+        body = unwrap(body).body
+    celery = celery_call(body)
+    if celery is not None:
+        return celery.text
+    task, arguments = stored_call(body[: 2 * CALL_BYTES])  # no listing reads more
+    if not task:
+        return ""
+    return f"{task}({arguments})"
+
+
 def _call_fields(data: bytes) -> dict[str, Any] | None:
     """Return the fields of a complete call, or None for any other data."""
     try:

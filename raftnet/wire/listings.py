@@ -24,7 +24,7 @@ from typing import NamedTuple
 from raftnet.errors import MalformedError
 from raftnet.wire import fields, queueresults
 from raftnet.wire.operations import Operation
-from raftnet.wire.queueresults import InspectedWith
+from raftnet.wire.queueresults import InspectedWith, Reason
 
 
 class State(IntEnum):
@@ -44,6 +44,12 @@ TELL_WAITING = 64  # a bit in `Query.states` that selects nothing, but exceeds A
 DELAYED = State.SCHEDULED | State.RETRYING
 WHOLE_BODY = 0xFFFF_FFFF  # as `Query.body_bytes_max`, cuts no body
 ALL_EVENTS = 0xFF  # as `Query.events_max`, cuts no history
+# A search also finds the reasons that have no text.
+REASON_WORDS: dict[int, bytes] = {
+    Reason.LEASE_EXPIRED: b"lease expired",
+    Reason.TTL_EXPIRED: b"ttl expired",
+    Reason.OVERFLOW: b"overflow",
+}
 _STATE_NAMES = {
     State.READY: "ready",
     State.SCHEDULED: "delayed",

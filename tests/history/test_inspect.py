@@ -24,6 +24,15 @@ class InspectTest(HistoryCase):
         self.assertNotRegex(err, "4712|no finished job")
         self.assertEqual(self.inspect("--find", "4711", "--json")[:2], (3, "[]\n"))
 
+    def test_a_search_finds_the_text_that_is_shown(self):
+        message = json.dumps({"task": "ship", "args": ["Müller"], "kwargs": {"to": "Москва"}})
+        append(self.client, [record(7, message=message), record(8, "Miller")])
+        self.client.queue("shop").enqueue_many([message, "Miller"])
+        for text in ("MÜLLER", "москва", 'ship("Müller", to="Москва")'):
+            for state in ("finished", "ready"):
+                _, out, _ = self.inspect("--state", state, "--find", text, "--json")
+                self.assertEqual([each["text"] for each in json.loads(out)], [message], text)
+
     def test_an_id_shows_the_steps(self):
         steps = [Step("gather", "mails", "done", NOW_MS / 1000, 1.5, 2)]
         append(self.client, [record(7, steps=steps, steps_omitted=3)])

@@ -22,6 +22,7 @@ from raftnet.client.running import perform
 from raftnet.errors import RaftnetError
 from raftnet.report.finishedjobs import (
     period_text,
+    record_call,
     record_object,
     searched_text,
     step_rows,
@@ -41,7 +42,10 @@ class FinishedJobs:
         self._arguments = arguments
         self._output = output
         self._query = Query(
-            id=arguments.id or 0, find=arguments.find or "", group=arguments.group or ""
+            id=arguments.id or 0,
+            find=arguments.find or "",
+            group=arguments.group or "",
+            call_of=record_call,
         )
 
     def print_listing(self) -> int:

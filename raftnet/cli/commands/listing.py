@@ -52,6 +52,7 @@ from raftnet.errors import (
     RefusedError,
 )
 from raftnet.report.jsonforms import inspected_object, printable
+from raftnet.report.messagesearch import MessageSearch
 from raftnet.wire.listings import Listed
 from raftnet.wire.reservedkeys import JobKeys
 
@@ -77,8 +78,8 @@ _OPTIONS = (
         "--find",
         metavar="TEXT",
         type=kinds.search_text,
-        help="list only messages with this text in their body or in a failure reason; the "
-        "case of ASCII letters is ignored; for finished jobs, only the first "
+        help="list only messages with this text in their body or in a failure reason; "
+        "case and JSON escapes are ignored; for finished jobs, only the first "
         f"{MESSAGE_BYTES} bytes of the body are searched",
     ),
     one_of(
@@ -187,6 +188,7 @@ class Listing:
         self._arguments = arguments
         self._output = output
         self._json = output.json_list()
+        self._search = MessageSearch(arguments.find) if arguments.find else None
         self._printed_count = 0
         # These are shown in addition: dead letters for --find, and a job's stored result for --id.
         self._has_shown_dead_letter_or_result = False
@@ -266,7 +268,7 @@ class Listing:
                 arguments.local,
                 state=state,
                 id=arguments.id,
-                find=arguments.find,
+                find=self._search,
                 group=arguments.group,
                 after=self._after,
                 requests_max=1,
@@ -378,7 +380,7 @@ class Listing:
             now_ms, page = client.queue(name).inspect(
                 min(arguments.count, _DEAD_SHOWN),
                 arguments.local,
-                find=arguments.find,
+                find=self._search,
                 group=arguments.group,
             )
             if page:

@@ -10,6 +10,8 @@ whose header or text shows that they may have a match.
 
 import functools
 import re
+from collections.abc import Callable
+from operator import attrgetter
 from typing import NamedTuple
 
 from raftnet.client.calls.history import read_newest, read_page
@@ -24,6 +26,7 @@ from raftnet.client.values.history import (
     key_of,
     text_of,
 )
+from raftnet.client.values.searchtext import SearchText, as_bytes, passes
 from raftnet.errors import MalformedError
 from raftnet.input.quoting import shown
 from raftnet.wire.reservedkeys import KEY_BYTES_MAX
@@ -35,14 +38,15 @@ _CURSOR = re.compile(r"finished\.([0-9]{1,14})\.([0-9]{1,7})")
 class Query(NamedTuple):
     """The conditions that a record must meet. An empty field is no condition.
 
-    `id` is a job's id. `find` is a literal text to look for in the record's message, task and
-    reason, ignoring the case of ASCII letters.
+    `id` is a job's id. `find` is a text to look for in the record's message, task and reason, by the
+    rule of values/searchtext.py. `call_of` returns the call that the caller shows for a record.
     """
 
     id: int = 0
     find: str = ""
     task: str = ""
     group: str = ""
+    call_of: Callable[[Record], str] = attrgetter("task")
 
     def header_allows(self, batch: Batch) -> bool:
         """Return False if the batch's header shows that no record matches."""
@@ -60,14 +64,19 @@ class Query(NamedTuple):
             return False
         if not self.find:
             return True
-        escaped = as_stored(self.find)[1:-1].lower()  # without the quotes
+        find = as_bytes(self.find)
         # A number must match as a whole, apart from leading zeros: 12 matches 012, but not 112 or
         # 123. Skip this test if the JSON has a \u escape, whose digits would seem part of a number.
-        if escaped.isdigit() and b"\\u" not in text:
+        if find.isdigit() and b"\\u" not in text:
             # The expression means: the number, with no digit after it, and no digit from 1 to 9
             # before it. It begins with the number itself, which makes the search fast.
-            return re.search(b"%b(?![0-9])(?<![1-9]%b)" % (escaped, escaped), text) is not None
-        return escaped in text.lower()
+            return re.search(b"%b(?![0-9])(?<![1-9]%b)" % (find, find), text) is not None
+        lowered = text.lower()
+        # The batch's JSON has doubled the backslashes of a message's own JSON.
+        return all(
+            passes(tuple(part.replace(b"\\", b"\\\\") for part in sieve), lowered)
+            for sieve in _search_text(self.find).sieves
+        )
 
     def matches(self, record: Record) -> bool:
         """Return whether the record meets all conditions."""
@@ -77,28 +86,24 @@ class Query(NamedTuple):
             return False
         if self.group and record.group != self.group:
             return False
-        pattern = _pattern(_lowercased(self.find))
-        return any(
-            pattern.search(_lowercased(text))
-            for text in (record.message, record.task, record.reason)
-        )
+        if not self.find:
+            return True
+        message, task, reason = map(as_bytes, (record.message, record.task, record.reason))
+        find = as_bytes(self.find)
+        if find.isdigit():
+            # A number matches only as a whole, apart from leading zeros. Otherwise a search for
+            # order 123 would be flooded with newer jobs, such as those for 1230 and 5123.
+            pattern = re.compile(b"(?<![0-9])0*%b(?![0-9])" % find)
+            return any(map(pattern.search, (message, task, reason)))
+        text = _search_text(self.find)
+        if text.is_in(task) or text.is_in(reason):
+            return True
+        return text.is_in_body(message, lambda: self.call_of(record))
 
 
 @functools.lru_cache(maxsize=16)
-def _pattern(text: bytes) -> re.Pattern[bytes]:
-    """Return the regular expression for a search text.
-
-    A number matches only as a whole, apart from leading zeros. Otherwise a search for order 123
-    would be flooded with newer jobs, such as those for the orders 1230 and 5123.
-    """
-    if text.isdigit():
-        return re.compile(b"(?<![0-9])0*%b(?![0-9])" % text)
-    return re.compile(re.escape(text))
-
-
-def _lowercased(text: str) -> bytes:
-    """Return a text with its ASCII letters in lower case, as the nodes compare messages."""
-    return text.encode("utf-8", "surrogatepass").lower()
+def _search_text(text: str) -> SearchText:
+    return SearchText(text)
 
 
 class Cursor(NamedTuple):

@@ -39,7 +39,7 @@ from raftnet.machine.paging.page import Body
 from raftnet.wire import commands, listings
 from raftnet.wire.listings import DELAYED, START, Counts, Position, Query, State, Waiter
 from raftnet.wire.operations import Operation
-from raftnet.wire.queueresults import Event, Reason
+from raftnet.wire.queueresults import Event
 
 if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
@@ -47,12 +47,6 @@ if TYPE_CHECKING:
 _READY, _SCHEDULED, _RETRYING, _LEASED, _BEHIND, _WAITING = map(int, State)
 _BYTES_PER_WORK = 1_024  # examining this many bytes of a body counts as examining one message
 _WAITING_COUNT_BYTES = 8  # at the end of a page, if the query asks for WAITING
-# A search also finds the reasons that have no text.
-_REASON_WORDS: dict[int, bytes] = {
-    Reason.LEASE_EXPIRED: b"lease expired",
-    Reason.TTL_EXPIRED: b"ttl expired",
-    Reason.OVERFLOW: b"overflow",
-}
 
 Found = tuple[int, int, int, Body | Message, int | Lease]
 
@@ -308,7 +302,7 @@ def _has_reason(history: tuple[Event, ...], search_text: bytes) -> bool:
     is searched instead, such as "lease expired".
     """
     return any(
-        (event.text.lower() or _REASON_WORDS.get(event.reason, b"")).find(search_text) >= 0
+        (event.text.lower() or listings.REASON_WORDS.get(event.reason, b"")).find(search_text) >= 0
         for event in history
     )
 

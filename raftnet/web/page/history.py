@@ -10,13 +10,12 @@ from raftnet.client.calls.historysearch import Cursor, Found, Query, search
 from raftnet.client.running import perform
 from raftnet.client.values.history import MESSAGE_BYTES, Record
 from raftnet.report.finishedjobs import (
-    as_bytes,
     period_text,
+    record_call,
     record_object,
     searched_text,
 )
 from raftnet.report.jsonforms import Object
-from raftnet.report.storedcalls import stored_call
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import short
@@ -33,7 +32,9 @@ async def list_finished(call: Call) -> Response:
     dashboard sends back to get the next page."""
     given = call.given
     query = Query(
-        find=given.get("find", b"").decode("utf-8", "surrogateescape"), task=given.get("task", "")
+        find=given.get("find", b"").decode("utf-8", "surrogateescape"),
+        task=given.get("task", ""),
+        call_of=record_call,
     )
     limit = given.get("limit") or _LIMIT_MAX
     found: Found = await perform(
@@ -64,16 +65,8 @@ async def find_by_id(call: Call, job_id: int) -> Found:
 
 
 def record_row(record: Record) -> Object:
-    """Return the row that shows a finished job. The field "call" is the task with its arguments,
-    such as `resize(800)`. For a message that names no task, it is the message's text."""
-    row = record_object(record)
-    stored = stored_call(as_bytes(record.message))
-    if stored.task:
-        # Prefer the name that the worker pool recorded to the one in the message.
-        row["call"] = f"{row['task'] or stored.task}({stored.arguments})"
-    else:
-        row["call"] = stored.arguments  # without a task, this holds the text of the message
-    return row
+    """Return the row that shows a finished job."""
+    return record_object(record) | {"call": record_call(record)}
 
 
 ROUTES = (

@@ -20,7 +20,7 @@ KINDS_MAX = 1_000  # the most types, and patterns without a type, that are count
 GROUPS_MAX = 50  # the most groups that are reported
 _GAP = "…"  # replaces the variable parts of a reason in its pattern
 _NO_REASON = "No failure was recorded."
-_DEFAULT_TEXTS: dict[int, str] = {
+DEFAULT_TEXTS: dict[int, str] = {
     Reason.LEASE_EXPIRED: "The lease expired.",
     Reason.NACKED: "The consumer returned the message (nack).",
     Reason.REJECTED: "The consumer rejected the message.",
@@ -37,7 +37,7 @@ _NOT_LITERAL = re.compile(rf"{_GAP}|\\(?:x[0-9a-f]{{2}})?")
 
 def reason_of(event: Event) -> str:
     """Return an event's text, or else the default text for its reason."""
-    return printable(event.text) or _DEFAULT_TEXTS.get(event.reason, f"Reason {event.reason}.")
+    return printable(event.text) or DEFAULT_TEXTS.get(event.reason, f"Reason {event.reason}.")
 
 
 def last_reason(message: Inspected) -> str:
@@ -65,7 +65,7 @@ def search_text(key: str) -> bytes:
     others. It is empty if there is no such text."""
     _, _, label = key.partition(":")
     # This module makes up a text for a failure that has none. No message contains such a text.
-    if label in (_NO_REASON, *_DEFAULT_TEXTS.values()) or label.startswith("Reason "):
+    if label in (_NO_REASON, *DEFAULT_TEXTS.values()) or label.startswith("Reason "):
         return b""
     # The stored reasons contain neither a pattern's "…" nor escapes such as \xff. So split the
     # label at those.

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import random
 import time
 import unittest
 from collections import Counter
@@ -10,6 +11,7 @@ from urllib.parse import urlencode
 
 from raftnet.client.aio.client import AsyncClient
 from raftnet.localcluster.processes import wait_until
+from raftnet.report.messagesearch import MessageSearch
 from raftnet.web.page import deadletters, reasons, workers
 from tests.report.celerymessages import CALL, TASK_ID, celery_message
 from tests.support import forks
@@ -182,6 +184,52 @@ class RoutesTest(unittest.TestCase):
         self.assertEqual(
             self.get(f"celery.dead/messages/{number}")["text"], celery_message().decode()
         )
+
+    def test_the_text_of_a_row_is_found(self):
+        queue = self.client.queue("visible")
+        celery = queue.enqueue(celery_message(argsrepr="('Müller',)"))
+        rejected = queue.enqueue("other")
+        first, second = queue.lease(60, 2)
+        first.reject("ValueError: ÄRGER")
+        second.reject()
+        for find, ids in (
+            ("Müller", [celery]),
+            ("ADD('MÜLLER', width=80)", [celery]),
+            ("ärger", [celery]),
+            ("consumer rejected", [rejected]),
+            ("Möller", []),
+        ):
+            self.assertEqual(self.pages("visible", tab="dead", find=find), [ids], find)
+            self.assertEqual(self.get("visible/ids", tab="dead", find=find)["ids"], ids, find)
+
+    def test_a_search_pages_through_matches_that_are_stored_in_different_ways(self):
+        chance = random.Random(1)
+        queue = self.client.queue("spellings")
+        texts = ["Москва", "МОСКВА", "москва", "москит", "Москва-река"]
+        wanted = set()
+        for options in ({}, {"priority": 3}, {"delay_s": 900}, {"delay_s": 600}, {"group": "g"}):
+            chosen = chance.choices(texts, k=300)
+            bodies = [json.dumps(text, ensure_ascii=chance.random() < 0.5) for text in chosen]
+            ids = queue.enqueue_batch(bodies, **options)
+            wanted |= {id for id, text in zip(ids, chosen, strict=True) if text != "москит"}
+        queue.lease(3_600, 50)
+        in_order = [each.id for each in queue.inspect(9_999, state="all")[1] if each.id in wanted]
+        for limit in (170, 9_999):
+            found, after = [], None
+            while after or not found:
+                _, page = queue.inspect(limit, find=MessageSearch("москва"), after=after)
+                found += [each.id for each in page]
+                after = page.after
+            self.assertEqual(found, in_order)
+
+    def test_a_search_stops_reading_messages_that_have_only_a_common_part_of_its_text(self):
+        queue = self.client.queue("common")
+        ids = queue.enqueue_many(json=[{"order_id": number} for number in range(3_000)])
+        search = MessageSearch('"order_id": 2711')
+        with mock.patch.object(search, "_matches", wraps=search._matches) as compare:
+            _, page = queue.inspect(9, find=search)
+        self.assertEqual([each.id for each in page], [ids[2711]])
+        self.assertLess(compare.call_count, 300)
 
     def test_a_long_body_is_cut_between_characters(self):
         number = self.client.queue("long").enqueue("x" + "é" * 5_000, delay_s=600)
