@@ -23,7 +23,30 @@ class PauseTest(JobsCase):
         self.out("dequeue", "-q", "mail", "--lease", "1m")
         self.assert_one_line(0, "in flight are not stopped: 1", "pause", "-q", "mail")
         self.out("subscribe", "-q", "mail", "news")
-        self.assert_one_line(0, "is a topic", "pause", "-q", "news")
+        self.out("subscribe", "-q", "news", "news")
+        self.assert_one_line(0, "still copies its messages", "pause", "-q", "news")
+
+    def test_a_topic_without_messages_of_its_own_is_refused(self):
+        self.out("subscribe", "-q", "mail", "news")
+        self.assert_one_line(1, "'news' is a topic", "pause", "-q", "news")
+        self.assert_one_line(
+            1, "pause its subscribers", "configure", "-q", "news", "--paused", "yes"
+        )
+        self.assertIs(self.document("configure", "-q", "news")["paused"], False)
+
+    def test_a_topic_that_holds_a_message_can_be_paused(self):
+        self.out("subscribe", "-q", "news", "news")
+        self.out("subscribe", "-q", "mail", "news")
+        self.out("enqueue", "-q", "news", "hello")
+        self.out("unsubscribe", "-q", "news", "news")
+        self.assert_one_line(0, "still copies its messages", "pause", "-q", "news")
+
+    def test_a_paused_queue_becomes_a_topic(self):
+        self.out("configure", "-q", "news", "--paused", "yes")
+        self.out("subscribe", "-q", "mail", "news")
+        self.assert_one_line(1, "is a topic", "pause", "-q", "news")
+        self.out("configure", "-q", "news", "--paused", "yes", "--ttl", "1h")
+        self.assertEqual(self.document("unpause", "-q", "news"), {"paused": False, "changed": True})
 
     def test_a_wrong_name_is_noticed(self):
         self.assert_one_line(0, "was not paused", "unpause", "-q", "mial")

@@ -176,6 +176,16 @@ class TokensInUseTest(unittest.TestCase):
         )
         self.assertEqual(self.root.queue("foreign.q").size().messages, 0)
 
+    def test_a_pause_recognizes_a_topic_inside_a_prefix(self):
+        client = self.client("press")
+        news, mail = client.queue("press.news"), client.queue("press.mail")
+        mail.subscribe("press.news")
+        with self.assertRaisesRegex(RefusedError, "is a topic"):
+            news.pause()
+        news.subscribe("press.news")
+        news.pause()
+        self.assertTrue(news.describe().settings["paused"])
+
     def test_the_library_works_inside_a_prefix(self):
         client = self.client("shop")
         for name in ("a", "z"):

@@ -18,7 +18,8 @@ _QUEUE = argument(
     "pause",
     (Section.QUEUES, 10, "stop all deliveries from a queue"),
     "Stop all deliveries from a queue until `unpause`. Enqueues, running jobs and times to live "
-    "continue. Waiting consumers keep waiting, and `work --burst` ends.",
+    "continue. Waiting consumers keep waiting, and `work --burst` ends. A topic cannot be paused "
+    "unless it keeps messages itself, so pause its subscribers.",
     _QUEUE,
     creates_names=True,
     examples=("pause -q mail",),
@@ -26,7 +27,7 @@ _QUEUE = argument(
 def pause(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Pause a queue, and warn on stderr if that may not have the intended effect.
 
-    A pause stops neither the copies that a topic sends to its subscribers, nor messages in flight.
+    A pause stops neither messages in flight, nor the copies of a queue that is also a topic.
     A queue that is completely unused suggests a mistyped name.
     """
     queue = client.queue(arguments.queue)
@@ -35,7 +36,7 @@ def pause(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     queue.pause()
     if before.subscribers:
         output.say(
-            f"{queue.name!r} is a topic, and its subscribers still get its messages; "
+            f"{queue.name!r} is paused, but it is also a topic, and still copies its messages; "
             "pause the queues that `subscriptions` lists"
         )
     elif before.leased:

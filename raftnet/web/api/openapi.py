@@ -79,6 +79,7 @@ _RESPONSE_HEADERS: dict[str, tuple[str, Schema]] = {
         "the receipts for /ack, /nack, /reject and /extend, if there are at most 100",
         {"type": "string"},
     ),
+    "Removed": ("the number of messages that were deleted", {"type": "integer"}),
     "Progress": ("the attempt and the last failure, for people", {"type": "string"}),
     "Message-Id": ("", {"type": "integer"}),
     "Group": ("the message's group, percent-encoded, if it has one", {"type": "string"}),

@@ -140,9 +140,9 @@ async def delete_queue(call: Call) -> Response:
 
 
 async def purge_queue(call: Call) -> Response:
-    """Remove all messages that are not leased."""
-    await call.queue.purge()
-    return Response(204)
+    """Remove all messages that are not leased, and return their number in a header."""
+    removed = await call.queue.purge()
+    return Response(204, headers={"Removed": str(int(removed))})
 
 
 async def list_queues(call: Call) -> Response:
@@ -249,6 +249,7 @@ ROUTES = (
         "change a queue's settings",
         {
             200: Answer("the changed settings", as_json(ref("Settings"))),
+            409: "the queue is a topic, which cannot be paused",
             422: f"{KEY_REUSED}, or the queue would be its own dead-letter queue",
         },
         body='the settings as JSON, such as {"max_messages": 1000, "ttl": "5m"}',
@@ -269,7 +270,7 @@ ROUTES = (
         "/queues/{queue}/messages",
         purge_queue,
         "purge a queue: delete all messages that are not leased",
-        {204: "success"},
+        {204: Answer("success", headers=("Removed",))},
     ),
     Route(
         "GET",

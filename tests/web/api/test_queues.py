@@ -257,12 +257,19 @@ class WholeQueuesTest(ApiCase):
             [{"queue": "\\xff", "messages": 1, "queue_base64": "/w=="}],
         )
 
+    async def test_a_topic_cannot_be_paused(self) -> None:
+        await self.ask("PUT", "/queues/mail/topics/news")
+        answer = await self.ask("PUT", "/queues/news", b'{"paused": true}')
+        self.assertEqual((answer.status, answer.json["code"]), (409, "WRONG_STATE"))
+        self.assertIn("pause its subscribers", answer.json["detail"])
+
     async def test_the_end_of_a_queue(self) -> None:
         self.assertEqual((await self.ask("DELETE", "/queues/jobs")).status, 404)
         await self.post("/queues/jobs", "a")
         answer = await self.ask("DELETE", "/queues/jobs")
         self.assertEqual((answer.status, answer.json["code"]), (409, "IN_USE"))
-        self.assertEqual((await self.ask("DELETE", "/queues/jobs/messages")).status, 204)
+        answer = await self.ask("DELETE", "/queues/jobs/messages")
+        self.assertEqual((answer.status, answer.headers["Removed"]), (204, "1"))
         self.assertEqual((await self.get("/queues")).body, b"")
 
 

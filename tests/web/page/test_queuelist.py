@@ -5,7 +5,7 @@ import time
 from types import SimpleNamespace
 from unittest import mock
 
-from raftnet.client.values.statistics import encode_question
+from raftnet.client.values.statistics import ORDERS, encode_question
 from raftnet.node.serving.queuepages import QUEUES_A_STEP, RECENT_MS, QueuePage
 from raftnet.web.observer import observer
 from raftnet.web.observer.counters import Counters
@@ -109,6 +109,27 @@ class FiguresTest(ListCase):
             self.put(b"x", queue=bytes([name]))
         self.assertEqual(self.pages(2), [["a", "b"], ["c", "d"]])
         self.assertEqual(self.pages(0), [[]])
+
+    def test_each_order_reaches_all_queues_while_time_passes(self):
+        for number in range(12):
+            name = b"%d/%%41&\xff" % number
+            self.put(*[b"x"] * (3 + number % 4), queue=name)
+            self.put(b"later", queue=name, delay_ms=HOUR_MS)
+            done, failed, _running = self.lease(3, queue=name, lease_ms=HOUR_MS)
+            if number % 3:
+                self.ack(done)
+                self.nack(failed)
+            self.clock(self.machine.time_ms + number % 2)
+        for order in ORDERS:
+            whole = self.pages(100, order=order)[0]
+            self.assertEqual(len(whole), 12)
+            found, more = [], ""
+            while more is not None:
+                page = self.page(5, order, after=more)
+                found += [row["name"] for row in page["queues"]]
+                more = page["more"]
+                self.clock(self.machine.time_ms + 10)
+            self.assertEqual(found, whole, order)
 
 
 class PoolTest(ListCase):

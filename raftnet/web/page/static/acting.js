@@ -37,8 +37,8 @@ export async function send(name, method, path, {body, headers} = {}) {
 // Sends the request, and reports the result in a notice. A double click sends it once. Returns the
 // response, or null if there is none.
 //
-// done(text)         returns the notice of a success, for the response's text
-// refused(response)  returns true if the caller reports this refusal itself
+// done(text, headers)  returns the notice of a success, for the response
+// refused(response)    returns true if the caller reports this refusal itself
 export async function act(name, method, path, {body, headers, done, refused} = {}) {
   const request = `${method} ${path} ${body}`;
   if (pending.has(request)) return null;
@@ -46,7 +46,7 @@ export async function act(name, method, path, {body, headers, done, refused} = {
   try {
     const response = await send(name, method, path, {body, headers});
     if (response.ok) {
-      if (done) say(done(await response.text()));
+      if (done) say(done(await response.text(), response.headers));
     } else if (!refused?.(response)) {
       say(`Failed: ${await problemOf(response)}`, true);
     }
