@@ -14,6 +14,7 @@ from raftnet.celery import (
     envelope,
     failures,
     notices,
+    promotion,
     publishing,
     revocations,
     sendtimes,
@@ -220,6 +221,7 @@ class Channel(virtual.Channel):
             payload["properties"]["delivery_tag"] = tag
             payload["properties"]["delivery_info"]["redelivered"] = leased.deliveries > 1
             sendtimes.note_arrival(payload, leased)
+            promotion.note_arrival(payload, leased)
             message = self.Message(payload, channel=self)
         except Exception:  # noqa: BLE001  # any program can enqueue any bytes
             failures.warn(

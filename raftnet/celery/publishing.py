@@ -7,10 +7,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from raftnet.celery import envelope, softlimit
+from raftnet.celery import envelope, promotion, softlimit
 from raftnet.celery.cluster import Cluster
 from raftnet.celery.envelope import Envelope
 from raftnet.client import Queue, RaftnetError
+from raftnet.client.values.newdelays import SinceEnqueue
 from raftnet.config import MachineConfig
 
 _PRIORITY_MAX = MachineConfig().priorities - 1
@@ -28,6 +29,7 @@ class Destination(NamedTuple):
 class _HeldMessage(NamedTuple):
     queue: Queue
     id: int
+    delay_s: float  # until its own ETA
 
 
 @dataclass
@@ -59,7 +61,7 @@ def holding_back(name: str) -> Iterator[None]:
         # After an error, the delays end by themselves.
         with softlimit.postponed(), contextlib.suppress(RaftnetError):
             for message in hold.messages:
-                message.queue.promote(message.id)
+                message.queue.promote(message.id, delay=SinceEnqueue(message.delay_s))
 
 
 def _open_hold() -> _Hold | None:
@@ -89,11 +91,13 @@ def enqueue(
     """Enqueue a copy of the message into each destination."""
     properties = dict(message["properties"])
     properties.pop(_PUBLISH_ID, None)
+    own_delay_s = envelope.delay_s(message["headers"])
+    promotion.note_delay(properties, own_delay_s)
     data = envelope.encode(message | {"properties": properties})
     priority = _priority(cluster, properties.get("priority"))
-    delay_s = envelope.delay_s(message["headers"])
 
     hold = _open_hold()
+    delay_s = own_delay_s
     if delay_s >= _HOLD_S:
         hold = None
     if hold is not None:
@@ -103,7 +107,7 @@ def enqueue(
         queue = cluster.client.queue(destination.queue)
         message_id = queue.enqueue(data, priority, delay_s, destination.ttl_s, dedup)
         if hold is not None:
-            hold.messages.append(_HeldMessage(queue, message_id))
+            hold.messages.append(_HeldMessage(queue, message_id, own_delay_s))
 
 
 def _priority(cluster: Cluster, celery_priority: int | str | None) -> int:
