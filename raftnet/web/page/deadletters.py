@@ -117,7 +117,7 @@ async def _scan(queue: AsyncQueue, leader: str, origin: bytes) -> Object:
         after = page.after
         if after is None or scanned == SCANNED_MAX or time.monotonic() > deadline:
             break
-    groups = reasons.groups()  # the counts of similar reasons; only the most frequent ones
+    groups = reasons.groups()  # the counts of similar reasons
     return {
         "time": time.time(),
         "scanned": scanned,

@@ -1,49 +1,105 @@
-"""The data and route for the largest message groups of a queue.
+"""The data and route for the message groups of a queue.
 
-The leader has to go through the queue to count them, so all dashboards share one count for each
-queue. `stream` is the object that polls the cluster for those dashboards.
+The leader counts the largest groups, which fill the first page. For the other pages, this process
+*scans* the queue. Both go through the queue, so all dashboards share one result for each queue.
+`stream` is the object that polls the cluster for those dashboards.
 """
 
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
+from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.calls.surveys import largest_groups
 from raftnet.client.running import perform
-from raftnet.report.jsonforms import printable
+from raftnet.report.jsonforms import Object, printable
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
 from raftnet.web.http.messages import Problem, Response
 from raftnet.web.observer.sharedread import SharedRead
+from raftnet.web.page.categories import AFTER, PAGE_SIZE, page_of
+from raftnet.web.page.deadletters import SCANNED_MAX
+from raftnet.web.page.messagelist import PAGE_MAX
 from raftnet.web.page.queues import path_of
 from raftnet.web.page.routing import page_route, stream_of
 from raftnet.web.page.stream import Stream
 
 _QUEUES_MAX = 16  # the counts of this many queues are kept
 _WAIT_S = 30.0  # how long a request waits for the count
-_COUNTS = WeakKeyDictionary[Stream, dict[bytes, SharedRead[list[tuple[bytes, int]]]]]()
+
+type _Counts = list[tuple[bytes, int]]  # groups with their numbers of messages, the largest first
+
+
+class _Scan(NamedTuple):
+    counts: _Counts
+    scanned: int  # messages
+    is_complete: bool
+
+
+class _Reads(NamedTuple):
+    largest: SharedRead[_Counts]
+    scan: SharedRead[_Scan]
+
+
+_READS = WeakKeyDictionary[Stream, dict[bytes, _Reads]]()
 
 
 async def get_groups(call: Call) -> Response:
-    """Return a queue's largest groups with their numbers of messages. The JSON has the same form as
-    the counts of dead letters by reason."""
+    """Return a page of a queue's groups with their numbers of messages, the largest first. The JSON
+    has the same form as the counts of dead letters by reason."""
     stream = stream_of(call)
     name = call.names["queue"]
     leader = await stream.leader()
-    reads = _COUNTS.setdefault(stream, {})
-    shared_read = reads.pop(name, SharedRead())
-    reads[name] = shared_read  # the most recently used is last
+    reads = _READS.setdefault(stream, {})
+    shared = reads.pop(name, None) or _Reads(SharedRead(), SharedRead())
+    reads[name] = shared  # the most recently used is last
     if len(reads) > _QUEUES_MAX:
         del reads[next(iter(reads))]
 
-    result = await shared_read.get(
-        lambda: perform(call.client, lambda _: largest_groups(leader, name)), _WAIT_S
+    largest = await _result(
+        shared.largest, lambda: perform(call.client, lambda _: largest_groups(leader, name))
     )
+    after = call.given.get("after", 0)
+    if not after:
+        more = PAGE_SIZE if len(largest) >= PAGE_SIZE else None
+        return answers.document({"complete": True, "groups": _objects(largest), "more": more})
+    scan = await _result(shared.scan, lambda: _scan(call.queue, leader))
+    on_first_page = dict(largest)
+    ranking = largest + [pair for pair in scan.counts if pair[0] not in on_first_page]
+    page = page_of(ranking, after)
+    page["groups"] = _objects(page["groups"])
+    return answers.document(page | {"complete": scan.is_complete, "scanned": scan.scanned})
+
+
+async def _result[Value](shared: SharedRead[Value], read: Callable[[], Awaitable[Value]]) -> Value:
+    result = await shared.get(read, _WAIT_S)
     if isinstance(result, str):  # the text of an error
         raise Problem(503, f"The groups cannot be counted: {result}")
-    groups = [
+    return result
+
+
+async def _scan(queue: AsyncQueue, leader: str) -> _Scan:
+    """Count the groups of a queue's first messages."""
+    counts = Counter[bytes]()
+    scanned = 0
+    after = None
+    while scanned < SCANNED_MAX:
+        _, page = await queue.inspect(PAGE_MAX, leader, state="all", after=after, preview=1)
+        counts.update(message.group for message in page if message.group)
+        scanned += len(page)
+        after = page.after
+        if after is None:
+            break
+    ranking = sorted(counts.items(), key=lambda pair: (-pair[1], pair[0]))
+    return _Scan(ranking, scanned, is_complete=after is None)
+
+
+def _objects(counts: _Counts) -> list[Object]:
+    return [
         {"key": path_of(group), "label": printable(group), "count": count}
-        for group, count in result
+        for group, count in counts
     ]
-    return answers.document({"complete": True, "groups": groups})
 
 
-ROUTES = (page_route("/page/queues/{queue}/groups", get_groups),)
+ROUTES = (page_route("/page/queues/{queue}/groups", get_groups, AFTER),)

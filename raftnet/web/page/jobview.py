@@ -22,6 +22,7 @@ from raftnet.web.api.envelopes import without_envelope
 from raftnet.web.api.parameters import read_id
 from raftnet.web.http.messages import Problem, Response
 from raftnet.web.page.history import find_by_id, record_row
+from raftnet.web.page.messagefacts import facts_of, version_of
 from raftnet.web.page.messagelist import Clock, message_object, tab_of
 from raftnet.web.page.queues import link_to
 from raftnet.web.page.queueview import dead_queue
@@ -79,7 +80,6 @@ async def _job(call: Call, id: int) -> Object:
         "message": message and message_object(without_envelope(message), Clock(now_ms)),
         "state": state,
         "status": status_text(message, now_ms, stored, now),
-        "held": stored.is_held,  # it waits for a database transaction to commit
         "result": excerpt(printable(stored.outcome.data), _RESULT_SHOWN),
         "progress": stored.progress,
         "parent": None,
@@ -87,6 +87,9 @@ async def _job(call: Call, id: int) -> Object:
         "missing": stored.gaps,
         "steps": [_step_row(call, step, now) for step in stored.steps],
     }
+    if message:
+        (facts,) = await facts_of(call, queue, [message])
+        job["message"] |= facts | {"held": stored.is_held, "version": version_of(message)}
     if stored.parent:
         job["parent"] = {"queue": _link(call, stored.parent.queue), "id": stored.parent.id}
     if message is None:

@@ -16,8 +16,7 @@ from raftnet.report.jsonforms import Object, printable
 from raftnet.wire.queueresults import Event, Inspected, Reason
 
 VARIANTS_MAX = 5  # more variants of a pattern or type are merged
-KINDS_MAX = 1_000  # the most types, and patterns without a type, that are counted
-GROUPS_MAX = 50  # the most groups that are reported
+KINDS_MAX = 10_000  # the most types, and patterns without a type, that are counted
 _GAP = "…"  # replaces the variable parts of a reason in its pattern
 _NO_REASON = "No failure was recorded."
 DEFAULT_TEXTS: dict[int, str] = {
@@ -121,7 +120,7 @@ class Reasons:
                 self._top_groups.setdefault(top_key, _Group()).add(smaller_keys, count)
 
     def groups(self) -> list[Object]:
-        """Return the groups with the highest counts, the highest first. A group is `merged` if it
+        """Return the groups, with the highest count first. A group is `merged` if it
         stands for a pattern or a type, and not for one exact text."""
         counts: list[tuple[str, int]] = []
         for key, top_group in self._top_groups.items():
@@ -136,5 +135,5 @@ class Reasons:
                 "count": count,
                 "merged": not key.startswith("text:"),
             }
-            for key, count in counts[:GROUPS_MAX]
+            for key, count in counts
         ]

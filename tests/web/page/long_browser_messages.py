@@ -8,10 +8,12 @@ import re
 import unittest
 
 from raftnet.client.values.tracebacks import key_of
+from raftnet.wire.reservedkeys import HELD
 from tests.report.celerymessages import TASK_ID, celery_message
 from tests.support import launch
 from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.failures import bury, ids_in
+from tests.web.page.tables.rows import AWKWARD
 from tests.web.page.whole import Whole
 
 MARKUP = "<img src=x onerror=alert(1)><b>x</b>"
@@ -184,15 +186,83 @@ class TabsTest(unittest.TestCase):
         page.sees("Deleted 2 dead letters. Skipped 1: no longer selected.", 10)
         self.assertEqual(sorted(ids_in(self.client, "again.dead")), [ids[0], ids[3]])
 
-    def test_a_running_job_is_stopped(self):
-        id = self.client.queue("exports").enqueue("everything")
-        self.client.queue("exports").lease(600)
-        page = self.open("exports")
-        page.click("text=Running 1")
-        page.click(f"[aria-label='Stop: message {id}']")
-        page.click("text=Stop message")
-        page.sees(f"Stopping message {id}.")
-        self.assertIn(f"exports/stop/{id}", self.client.kv)
+    def test_only_actions_that_work_are_offered(self):
+        buttons = "[...document.querySelectorAll('.actions button')].map(each => each.innerText)"
+        queue = self.client.queue("offers")
+        marker = HELD.key("offers", "0" * 20)
+        self.client.kv_put(marker, "open")
+        call = {"task": "mail", "args": ["x" * 999], "parent": marker}
+        held, plain = queue.enqueue_batch([json.dumps(call), '{"task": "mail"}'], delay_s=3_600)
+        running, _behind = queue.enqueue_many(["a", "b"], group="g")
+        queue.lease(600)
+        page = self.open("offers/running")
+        self.shows(ROWS, [running])
+        self.shows(buttons, [])
+        page.click(".row .id a")
+        page.sees("This job ")
+        self.shows(buttons, [])
+        page.run("location.hash = '#/queues/offers/groups'")
+        self.shows(buttons, ["Cancel all 2", "Cancel"])
+        page.click(".tab-scheduled")
+        self.shows(buttons, ["Run all 2 now", "Cancel all 2", "Cancel", "Run now", "Cancel"])
+        page.click("text=Run all 2 now")
+        page.sees("This leaves out 1: waiting for a database transaction to commit.")
+        page.click("text=Run 1")
+        page.sees("Ended the delay of 1 scheduled message.")
+        self.assertEqual(ids_in(self.client, "offers"), [plain])
+        self.assertEqual(ids_in(self.client, "offers", "scheduled"), [held])
+
+    def check_filter_survives(self, ids, label):
+        """Leave the view and return, in each way."""
+        page = self.page
+        state = f"[{ROWS}, document.querySelector('.list .tools .danger')?.innerText]"
+        self.shows(state, [ids, label])
+        for go_back in ("history.back()", "document.querySelector('a.back').click()"):
+            page.click(".row .id a")
+            page.sees("This job ")
+            page.run(go_back)
+            self.shows(state, [ids, label])
+        page.run("window.isOld = true")
+        page.call("Page.reload")
+        page.wait("!window.isOld")
+        self.shows(state, [ids, label])
+
+    def test_the_filter_is_in_the_address(self):
+        reason = f"{' '.join(AWKWARD)}/../\0\n\udcff"
+        for name in ("filtered", "neighbour"):
+            self.client.queue(name).configure(dead_letter="both")
+        bury(self.client, "neighbour", [reason] * 2)
+        ids = bury(self.client, "filtered", [reason, "other", "other", *[reason] * 3])
+        page = self.open("filtered/dead")
+        page.click(".counted button")
+        page.click("text=Only from this queue")
+        self.shows(ROWS, [ids[0], *ids[3:]])
+        page.type("#search", ": 3}")
+        self.check_filter_survives([ids[3]], "Delete all 1")
+        page.type("#search", "a&after= ?# <img")
+        self.shows(ROWS, [ids[0], *ids[3:]])
+        page.click(".tab-ready")
+        page.run("history.back()")
+        page.click("text=Delete all 4")
+        page.confirm()
+        page.sees("Deleted 4 dead letters.")
+        page.wait_disabled("text=Delete all matches")
+        page.type("#search", " ")
+        page.wait("!location.hash.includes('find')")
+        page.sees("No messages match.")
+        self.assertEqual(len(ids_in(self.client, "both")), 4)
+
+        page.run("location.hash = '#/queues/both.dead/dead?reason=%&own&=%ff'")
+        page.sees("This queue has no dead-letter queue.")
+
+    def test_the_group_is_in_the_address(self):
+        queue = self.client.queue("grouped")
+        queue.enqueue_many(["x"] * 3, group="largest")
+        ids = queue.enqueue_many(["x"] * 2, group=f"{' '.join(AWKWARD)}/\0\udcff")
+        page = self.open("grouped/groups")
+        page.wait("location.hash.endsWith('/groups?group=largest')")
+        page.click(".counted + .counted button")
+        self.check_filter_survives(list(ids), "Cancel all 2")
 
     def test_one_of_1000_scheduled_messages_is_cancelled_and_another_runs_now(self):
         ids = list(

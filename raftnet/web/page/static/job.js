@@ -1,10 +1,11 @@
 // The view of one job: its state, result or record, its parent, and the timeline of its workflow.
 
-import {actionButton, actionsFor, actOnOne, isCeleryTask, STOP} from "./actions.js";
+import {actionButton, actionsFor, actOnOne, STOP} from "./actions.js";
 import {feed} from "./ask.js";
 import {h} from "./dom.js";
 import {eventForms} from "./event.js";
 import {expand, row} from "./message.js";
+import {lastChoice} from "./messagefilter.js";
 import {address, errorAlert, loading, missing, table} from "./parts.js";
 import {recordFacts} from "./record.js";
 import {count, name, precise, readable, moment as time, visible} from "./text.js";
@@ -88,7 +89,7 @@ class JobView {
 
   constructor(path, id, redraw) {
     this.title = `Job ${id}`;
-    this.back = `#/queues/${path}`;
+    this.back = `#/queues/${path}/${lastChoice(path)}`;
     this.#path = path;
     this.#id = id;
     this.#redraw = redraw;
@@ -110,7 +111,7 @@ class JobView {
 
   draw(_, canAct) {
     const {data: job, error} = this.#feed;
-    const href = address(job?.queue ?? {path: this.#path}, "");
+    const href = address(job?.queue ?? {path: this.#path}, lastChoice(this.#path));
     const queueLink = h("a", {href, class: "back"}, name(readable(this.#path)));
     return [
       h("div", {class: "tools"}, queueLink, h("h1", {}, this.title)),
@@ -149,7 +150,7 @@ class JobView {
   #drawMessage(job, canAct) {
     const isWorkflow = job.steps.length > 0 && job.state !== "dead";
     const message = {...job.message, waits: isWorkflow && job.state === "waiting" && "waiting"};
-    const buttons = actionsFor(job.state, message.waits || job.held, isCeleryTask(message))
+    const buttons = actionsFor(job.state, [message])
       // Unlike Cancel, Stop also ends the children.
       .map(action => (isWorkflow && action.isFinal ? STOP : action))
       .map(action => this.#drawButton(action, job, canAct));
@@ -166,7 +167,8 @@ class JobView {
 
   #drawButton(action, job, canAct) {
     const onclick = async () => {
-      await actOnOne(action, job.stored_in.path, this.#id);
+      const {path, shard} = job.stored_in;
+      await actOnOne(action, path, this.#id, {...job.message, shard});
       this.#reload();
     };
     return actionButton(action, action.label, {disabled: !canAct, onclick});

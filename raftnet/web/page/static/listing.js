@@ -1,6 +1,7 @@
 // Loads one page of a tab's messages. A search continues over as many requests as it needs.
 
 import {get, isLed, question} from "./ask.js";
+import {Pages, withCursor} from "./pages.js";
 
 const PAGE_SIZE = 25;
 // A search is repeated after REST times its duration, and at most once in REST_MS.
@@ -58,7 +59,7 @@ export class Listing {
   error = "";
   #url;
   #isSearch = false;
-  #cursors = []; // for each page after the first: its start, and the number of messages before it
+  #pages = new Pages(); // a cursor has the server's `after`, and the number of messages `before`
   #isUserWaiting = false; // false during a reload in the background
   #isEnded = false;
   #schedule = new ReloadSchedule();
@@ -83,17 +84,17 @@ export class Listing {
 
   // Loads the first page, and shows the progress.
   restart() {
-    this.#cursors = [];
+    this.#pages.reset();
     this.#loadNewPage();
   }
 
   nextPage({after, before, messages}) {
-    this.#cursors.push({after, before: before + messages.length});
+    this.#pages.next({after, before: before + messages.length});
     this.#loadNewPage();
   }
 
   previousPage() {
-    this.#cursors.pop();
+    this.#pages.previous();
     this.#loadNewPage();
   }
 
@@ -135,12 +136,12 @@ export class Listing {
   }
 
   async #load(isOld) {
-    const start = this.#cursors.at(-1) ?? {after: "", before: 0};
-    let page = {...start, messages: [], began: performance.now(), isFirst: !this.#cursors.length};
+    const start = this.#pages.cursor ?? {after: "", before: 0};
+    let page = {...start, messages: [], began: performance.now(), isFirst: this.#pages.isFirst};
     let share = 0;
     for (let requests = 1; ; requests++) {
       const limit = PAGE_SIZE - page.messages.length;
-      const response = await get(`${this.#url}&after=${page.after}&limit=${limit}`);
+      const response = await get(withCursor(`${this.#url}&limit=${limit}`, page.after));
       if (isOld() || this.#isEnded) return;
       page = extend(page, response);
       if (isComplete(page)) return this.#finish(page, requests);

@@ -1,11 +1,36 @@
 // The user's choice among a queue's messages: a tab, a search, and a reason or group.
+//
+// The choice is the last part of the address, such as dead?reason=type%3AKeyError&find=ada&own=1.
 
 import {h} from "./dom.js";
 import {TABS} from "./tabbar.js";
+import {encode, readable} from "./text.js";
 
 const TYPING_MS = 200; // the search starts after this pause
 
 const knownTab = name => (Object.hasOwn(TABS, name ?? "") ? name : "ready");
+
+const lastChoices = new Map(); // by the path of a queue
+
+// Returns the choice with which the user has left a queue's view.
+export const lastChoice = path => lastChoices.get(path) ?? "";
+
+// The values stay escaped, because the name of a group may be any bytes.
+function parseChoice(choice = "") {
+  const [, tab, query] = choice.match(/^([^?]*)\??(.*)$/);
+  const pairs = query.split("&").map(pair => pair.match(/^([^=]*)=?(.*)$/).slice(1));
+  return {...Object.fromEntries(pairs), tab};
+}
+
+// The keys of categories are those of the server.
+function categoryOf(tab, {group, reason}) {
+  if (tab === "groups" && group) {
+    return {key: group.replace(/[^\w.~%-]/g, encode), label: readable(group)};
+  }
+  if (!reason || (tab !== "dead" && tab !== "ready")) return null;
+  const key = readable(reason);
+  return {key, label: key.slice(key.indexOf(":") + 1), merged: !key.startsWith("text:")};
+}
 
 // Other modules read the public fields, and change them only through the methods.
 export class MessageFilter {
@@ -14,16 +39,18 @@ export class MessageFilter {
   category = null; // the chosen reason of dead letters, or the chosen group in the Groups tab
   isOwnOnly = false; // hides the dead letters of other queues
   #wantsDelayed; // the address has "delayed", which stands for three tabs
-  #queuePath = null;
+  #path;
+  #queuePath = null; // as the server writes it
+  #address; // the one that the filter has read or written last
   #holdsDeadLetters = false;
   #typed = "";
   #typingTimer;
   #redraw;
 
-  constructor(wantedTab, redraw) {
-    this.tab = knownTab(wantedTab);
-    this.#wantsDelayed = wantedTab === "delayed";
+  constructor(path, choice, redraw) {
+    this.#path = path;
     this.#redraw = redraw;
+    this.#read(choice);
   }
 
   // The tab whose texts and actions apply. The ready messages of a dead-letter queue are shown like
@@ -43,7 +70,7 @@ export class MessageFilter {
   }
 
   get isTyping() {
-    return this.#typed.trim() !== this.find;
+    return this.#typed.trim().toWellFormed() !== this.find;
   }
 
   // The query string that selects the tab, without the search and the category.
@@ -53,11 +80,12 @@ export class MessageFilter {
 
   // The query string of the whole filter.
   get query() {
-    const parameters = new URLSearchParams({find: this.find});
-    // The server has already escaped the key of a group.
-    if (this.tab === "groups") return `${this.tabQuery}&group=${this.category?.key}&${parameters}`;
-    parameters.set("reason", this.category?.key ?? "");
-    return `${this.tabQuery}&${parameters}`;
+    return [this.tabQuery, ...this.#conditions()].join("&");
+  }
+
+  // The address of a tab. The search continues there.
+  addressOf(tab) {
+    return `#/queues/${this.#path}/${tab}${this.find && `?find=${encode(this.find)}`}`;
   }
 
   // Adapts the filter to the queue's latest details, before each drawing.
@@ -65,33 +93,36 @@ export class MessageFilter {
     if (this.#wantsDelayed) {
       this.tab = ["retrying", "waiting"].find(tab => queue.tabs[tab]) ?? "scheduled";
       this.#wantsDelayed = false;
+      this.#write();
     }
-    if (this.tab === "dead" && !queue.dead) this.tab = "ready";
     this.#queuePath = queue.path;
     // An emptied dead-letter queue is still shown as one.
     this.#holdsDeadLetters = queue.holds_dead || (this.#holdsDeadLetters && !queue.ready);
   }
 
-  showTab(name) {
-    this.tab = knownTab(name);
-    this.category = null;
-    this.isOwnOnly = false;
+  // Follows the address, which has changed.
+  show(choice) {
+    this.#read(choice);
     this.#redraw();
   }
 
   chooseCategory(category) {
     this.category = category;
+    this.#write();
     this.#redraw();
   }
 
   // Called during a drawing, so it needs no further one.
   chooseDefaultGroup(group) {
-    if (this.needsGroup && group) this.category = group;
+    if (!this.needsGroup || !group) return;
+    this.category = group;
+    this.#write();
   }
 
   setOwnOnly(isOwnOnly) {
     this.isOwnOnly = isOwnOnly;
-    this.chooseCategory(null);
+    this.#write();
+    this.#redraw();
   }
 
   // Returns a sentence that tells the user which messages a bulk action affects.
@@ -103,8 +134,9 @@ export class MessageFilter {
       conditions.push(`the ${noun} "${this.category.label}"${variants}`);
     }
     if (this.find) conditions.push(`a match for "${this.find}"`);
-    if (conditions.length) return `Selected: all with ${conditions.join(" and ")}.`;
-    return `Selected: ${this.isOwnOnly ? "all from this queue" : "the whole tab"}.`;
+    if (!this.isNarrowed) return "Selected: the whole tab.";
+    const all = this.isOwnOnly ? "all from this queue" : "all";
+    return `Selected: ${all}${conditions.length ? ` with ${conditions.join(" and ")}` : ""}.`;
   }
 
   drawSearchField() {
@@ -119,11 +151,42 @@ export class MessageFilter {
     });
   }
 
+  // Returns the parameters of the category and the search, for the address and for requests.
+  #conditions() {
+    const key = this.category?.key;
+    const category = key && (this.tab === "groups" ? `group=${key}` : `reason=${encode(key)}`);
+    return [category, this.find && `find=${encode(this.find)}`].filter(Boolean);
+  }
+
+  #read(choice) {
+    const {tab, find = "", own, ...category} = parseChoice(choice);
+    clearTimeout(this.#typingTimer);
+    this.tab = knownTab(tab);
+    this.#wantsDelayed = tab === "delayed";
+    this.find = readable(find).trim();
+    this.#typed = this.find;
+    this.category = categoryOf(this.tab, category);
+    this.isOwnOnly = this.tab === "dead" && own === "1";
+    this.#address = location.hash;
+    lastChoices.set(this.#path, choice ?? "");
+  }
+
+  // Back leaves the tab, instead of undoing each letter of a search.
+  #write() {
+    if (location.hash !== this.#address) return; // the user has left meanwhile
+    const query = [...this.#conditions(), ...(this.isOwnOnly ? ["own=1"] : [])].join("&");
+    const choice = this.tab + (query && `?${query}`);
+    history.replaceState(null, "", `#/queues/${this.#path}/${choice}`);
+    this.#address = location.hash;
+    lastChoices.set(this.#path, choice);
+  }
+
   #type(text) {
     this.#typed = text;
     clearTimeout(this.#typingTimer);
     this.#typingTimer = setTimeout(() => {
-      this.find = text.trim();
+      this.find = text.trim().toWellFormed();
+      this.#write();
       this.#redraw();
     }, TYPING_MS);
     this.#redraw();

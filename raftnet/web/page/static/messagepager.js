@@ -1,6 +1,7 @@
 // The line below the rows of messages: the buttons for paging, and why the rows may be old.
 
 import {h} from "./dom.js";
+import {pageButton} from "./pages.js";
 import {clock, number} from "./text.js";
 
 function scrollToTabs() {
@@ -9,16 +10,12 @@ function scrollToTabs() {
 }
 
 function pageButtons(listing, page, isBusy) {
-  // A disabled button would lose the focus, so these are only marked as disabled.
-  function button(label, isAtEnd, turnPage) {
-    const isDisabled = isAtEnd || isBusy;
-    const onclick = () => {
-      if (isDisabled || listing.isNew) return;
+  const button = (label, isAtEnd, turnPage) =>
+    pageButton(label, isAtEnd || isBusy, () => {
+      if (listing.isNew) return; // a second click before the redraw
       turnPage();
       scrollToTabs();
-    };
-    return h("button", {key: label, "aria-disabled": String(isDisabled), onclick}, label);
-  }
+    });
 
   const isLast = page.after === null;
   if (page.isFirst && isLast) return null;

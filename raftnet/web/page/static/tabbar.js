@@ -52,12 +52,10 @@ function tabCount(tab, queue) {
 }
 
 export class TabBar {
-  #path;
   #filter;
   #usedTabs = new Set(); // a tab stays once it is shown, so that the others do not jump
 
-  constructor(path, filter) {
-    this.#path = path;
+  constructor(filter) {
     this.#filter = filter;
   }
 
@@ -78,14 +76,15 @@ export class TabBar {
     const onclick = event => {
       if (event.ctrlKey || event.metaKey || event.shiftKey) return;
       event.preventDefault();
-      if (tab !== this.#filter.tab) history.pushState(null, "", event.currentTarget.href);
-      this.#filter.showTab(tab);
+      if (tab === this.#filter.tab) return;
+      history.pushState(null, "", this.#filter.addressOf(tab));
+      this.#filter.show(location.hash.split("/").at(-1));
     };
-    return h("a", {...props, href: `#/queues/${this.#path}/${tab}`, onclick}, content);
+    return h("a", {...props, href: this.#filter.addressOf(tab), onclick}, content);
   }
 
   #isShown(tab, queue) {
-    if (tab === "dead") return queue.dead !== null;
+    if (tab === "dead") return queue.dead !== null || this.#filter.tab === "dead";
     return !TABS[tab].isOptional || this.#usedTabs.has(tab);
   }
 
