@@ -14,6 +14,7 @@ from raftnet.client.calls.steps import Command, Operation, Steps
 from raftnet.client.values.checks import queue_name
 from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
 from raftnet.input.quoting import shown
+from raftnet.wire.queueresults import Description
 from raftnet.wire.reservedkeys import GUARDED, OwnKey
 
 _ENDINGS = "|".join(re.escape(family.folder[1:]) + family.name_pattern for family in GUARDED)
@@ -30,14 +31,23 @@ def guarded[Result](
         if key.__class__ is OwnKey:
             continue
         text = key.decode(errors="surrogateescape") if isinstance(key, bytes) else key
-        owner_end = _OWNER_END.search(text, 1)
-        while owner_end:
-            keys_by_owner[text[: owner_end.start()]] = text
-            owner_end = _OWNER_END.search(text, owner_end.end())
+        for owner in owners_of(text):
+            keys_by_owner[owner] = text
     # A resumed write may have been executed already, so it must get its stored result.
     if not keys_by_owner or state.resumed:
         return write
     return _checked_write(state, write, keys_by_owner)
+
+
+def owners_of(key: str) -> list[str]:
+    """Return the queues for which a key would be reserved if they were in use."""
+    return [key[: owner_end.start()] for owner_end in _OWNER_END.finditer(key, 1)]
+
+
+def is_in_use(queue: Description) -> bool:
+    """Return whether a queue reserves its keys."""
+    has_messages = queue.ready or queue.delayed or queue.leased or queue.behind
+    return bool(queue.configured or has_messages or queue.waiting)
 
 
 def _checked_write[Result](
@@ -71,5 +81,4 @@ def _exists(state: ClientState, queue: bytes) -> Steps[bool]:
         raise NoAnswerError(
             f"the write was not executed: {error}", known=True, problem=error.problem
         ) from None
-    has_messages = found.ready or found.delayed or found.leased or found.behind
-    return bool(found.configured or has_messages or found.waiting)
+    return is_in_use(found)

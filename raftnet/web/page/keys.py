@@ -5,9 +5,12 @@ the first key after that whole subfolder.
 """
 
 import codecs
+import time
 from typing import Any
+from urllib.parse import unquote_to_bytes
 
 from raftnet.client.aio.client import AsyncClient
+from raftnet.client.values.checks import to_bytes
 from raftnet.config import WireConfig
 from raftnet.report.jsonforms import printable
 from raftnet.web.page.queues import path_of
@@ -26,31 +29,30 @@ async def list_folder(
     stream: Stream, client: AsyncClient, prefix: bytes, after: bytes
 ) -> dict[str, Any]:
     """Return the subfolders and keys of the folder `prefix` that come after the key `after`. The
-    result's field "more" is the value to pass as `after` for the next page, or None at the end."""
+    result's field "more" is the cursor of the next page, or None at the end."""
     # `stream` polls the cluster. Read the leader's own state, which writes no log entry.
     leader = await stream.leader()
     folders: list[dict[str, Any]] = []
     keys: list[dict[str, Any]] = []
+    listing = {"folders": folders, "keys": keys, "more": None, "time": time.time()}
     has_more = True
-    while has_more and len(folders) + len(keys) < _SHOWN:
+    while has_more:
         has_more, page = await client.kv_page(prefix, after, _LISTED_AT_ONCE, leader)
         has_more = has_more and bool(page)
-        for position, (key, version, value) in enumerate(page, 1):
+        for key, version, value in page:
             if key <= after:
                 continue  # the key is in a subfolder that is already listed
+            if len(folders) + len(keys) == _SHOWN:
+                return listing | {"more": path_of(after)}
             name, slash, _ = key[len(prefix) :].partition(b"/")
             after = key
             if slash:
                 folder = prefix + name + slash
                 folders.append({"name": printable(name), "path": path_of(folder)})
                 after = folder.ljust(_KEY_BYTES_MAX, b"\xff")  # the subfolder's last possible key
-                has_more = True  # keys may follow the subfolder, so ask again
             else:
                 keys.append(_row(prefix, key, version, value))
-            if len(folders) + len(keys) == _SHOWN:
-                has_more = has_more or position < len(page)
-                break
-    return {"folders": folders, "keys": keys, "more": _cursor(after, has_more)}
+    return listing
 
 
 async def search(
@@ -60,7 +62,7 @@ async def search(
     The prefix itself is not searched. The search starts after the key `after`.
 
     One call examines a bounded number of keys (`scanned`), so it may find none although there are
-    some. The result's field "more" is the `after` for the next call, or None at the end."""
+    some. The result's field "more" is the cursor for the next call, or None at the end."""
     # `stream` polls the cluster. Read the leader's own state, which writes no log entry.
     leader = await stream.leader()
     wanted = printable(find).casefold()
@@ -82,14 +84,13 @@ async def search(
             bytes_read += len(key) + len(value)
             if wanted in printable(key[len(prefix) :]).casefold():
                 keys.append(_row(prefix, key, version, value))
-    return {"keys": keys, "scanned": scanned, "more": _cursor(after, has_more)}
+    return {"keys": keys, "scanned": scanned, "more": path_of(after) if has_more else None}
 
 
-def _cursor(last_key: bytes, has_more: bool) -> str | None:
-    """Return the `after` for the next call, or None at the end."""
-    if not has_more:
-        return None
-    return path_of(last_key)
+def key_of_cursor(cursor: str) -> bytes:
+    """Return the key after which a page starts. A cursor is an escaped key, because JSON and
+    JavaScript cannot carry bytes that are not UTF-8."""
+    return unquote_to_bytes(to_bytes(cursor))
 
 
 def _row(prefix: bytes, key: bytes, version: int, value: bytes) -> dict[str, Any]:

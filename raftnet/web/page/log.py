@@ -32,28 +32,26 @@ async def read_logs(
     stream: Stream, client: AsyncClient, before: int | None, limit: int, find: str, node: str | None
 ) -> Object:
     """Return up to `limit` entries that contain `find`, below index `before` or from the newest.
-    `node` selects a single node's log. In the result, `before` is the index to continue from, or
+    `node` selects a single node's log. In the result, `more` is the `before` of the next page, or
     null. Raises Problem if no node answers."""
     report = await stream.newest()  # the dashboard's latest poll of the nodes
     statuses = report.look.answered.values()
-    commit_indexes = {
-        status.address: status.commit_index for status in statuses if node in (None, status.address)
+    applied_indexes = {
+        status.address: status.applied_index
+        for status in statuses
+        if node in (None, status.address)
     }
-    if not commit_indexes:
-        problem = "No node is reachable"
-        if node:
-            problem = f"{node} is unreachable"
-        raise Problem(503, f"{problem}. Retrying automatically.")
+    _require_nodes(applied_indexes, node)
     members = {member.address for member in report.view.members if node in (None, member.address)}
-    silent_members = sorted(members - set(commit_indexes))  # they did not answer the poll
 
     # Read backwards, one batch at a time. Each batch has the indexes in range(first, end).
     rows: list[Object] = []
-    end = min(before or 2**63, max(commit_indexes.values()) + 1)  # 2**63: no upper bound
+    end = min(before or 2**63, max(applied_indexes.values()) + 1)  # 2**63: no upper bound
     batch_size = _FIRST_BATCH
     bytes_read = 0
     examined_count = 0
     has_more = end > 1  # whether a node may still have entries below `end`
+    is_compacted = False  # whether the nodes' logs begin after the entry 1
     while (
         has_more
         and len(rows) < limit
@@ -61,10 +59,12 @@ async def read_logs(
         and examined_count < _SEARCHED_MAX
     ):
         first = max(1, end - batch_size)
-        logs = await _fetch_entries(client, commit_indexes, first, end)
+        logs = await _fetch_entries(client, applied_indexes, first, end)
+        applied_indexes = {address: applied_indexes[address] for address in logs}
+        _require_nodes(applied_indexes, node)
         for log in logs.values():
             bytes_read += sum(len(entry.data) for entry in log.values())
-        matches = await asyncio.to_thread(_compare, logs, first, end, find)  # the matching rows
+        matches = await asyncio.to_thread(_compare, logs, applied_indexes, first, end, find)
         taken = matches[: limit - len(rows)]
         rows += taken
         examined_count += end - first
@@ -72,25 +72,39 @@ async def read_logs(
             end = taken[-1]["index"]
         else:
             end = first
-        has_more = end > 1 and any(logs.values())
+            is_compacted = first <= max(applied_indexes.values()) and not any(
+                first in log for log in logs.values()
+            )
+        has_more = end > 1 and not is_compacted
         batch_size = min(2 * batch_size, _BATCH_MAX)
 
-    document: Object = {"entries": rows, "silent": silent_members, "before": None}
-    if has_more:
-        document["before"] = end
+    document: Object = {
+        "entries": rows,
+        "node": node or "",
+        "silent": sorted(members - set(applied_indexes)),
+        "more": end if has_more else None,
+        "is_compacted": is_compacted,
+    }
     if find:
         document["searched"] = _SEARCH_LIMITS_HINT
     return document
 
 
+def _require_nodes(applied_indexes: dict[str, int], node: str | None) -> None:
+    """Raise Problem if no node has answered. `node` is the selected node, if there is one."""
+    if not applied_indexes:
+        problem = f"{node} is unreachable" if node else "No node is reachable"
+        raise Problem(503, f"{problem}. Retrying automatically.")
+
+
 async def _fetch_entries(
-    client: AsyncClient, commit_indexes: dict[str, int], first: int, end: int
+    client: AsyncClient, applied_indexes: dict[str, int], first: int, end: int
 ) -> Logs:
     """Fetch the entries in range(first, end) that each node still has. The nodes are the keys of
-    `commit_indexes`. A node whose request fails has no entries in the result."""
+    `applied_indexes`. A node whose request fails is left out of the result."""
 
-    async def ask(address: str) -> dict[int, Entry]:
-        if commit_indexes[address] < first:
+    async def ask(address: str) -> dict[int, Entry] | None:
+        if applied_indexes[address] < first:
             return {}
         try:
             return {
@@ -99,18 +113,24 @@ async def _fetch_entries(
                 if entry.index < end
             }
         except RaftnetError:
-            return {}
+            return None
 
-    logs = await asyncio.gather(*map(ask, commit_indexes))
-    return dict(zip(commit_indexes, logs, strict=True))
+    logs = await asyncio.gather(*map(ask, applied_indexes))
+    pairs = zip(applied_indexes, logs, strict=True)
+    return {address: log for address, log in pairs if log is not None}
 
 
-def _compare(logs: Logs, first: int, end: int, find: str) -> list[Object]:
+def _compare(
+    logs: Logs, applied_indexes: dict[str, int], first: int, end: int, find: str
+) -> list[Object]:
     """Return a row for each index in range(first, end) whose entry contains `find`, the newest
     first. A row shows the entry that most nodes have. `absent` lists the nodes whose logs end
     before the index, and `others` the entries that differ."""
     rows = []
-    last_indexes = {address: max(log, default=0) for address, log in logs.items()}
+    # A node that has compacted these entries returns none of them, but does not lag.
+    last_indexes = {
+        address: max(log, default=applied_indexes[address]) for address, log in logs.items()
+    }
     for index in range(end - 1, first - 1, -1):
         entries = {address: log[index] for address, log in logs.items() if index in log}
         if not entries:
@@ -119,13 +139,14 @@ def _compare(logs: Logs, first: int, end: int, find: str) -> list[Object]:
         usual_data, *other_data = [data for data, _ in data_counts.most_common()]
         entry = next(entry for entry in entries.values() if entry.data == usual_data)
         lines = entry_commands(entry, readable=True)
-        if find and not any(find.casefold() in line.casefold() for line in lines):
+        matching_lines = [line for line in lines if find.casefold() in line.casefold()]
+        if not matching_lines:
             continue
         rows.append(
             {
                 "index": index,
                 "term": entry.term,
-                "lines": _shortened(lines),
+                "lines": _shortened(lines, matching_lines),
                 "absent": sorted(address for address in logs if last_indexes[address] < index),
                 "others": [_variant_object(data, entries) for data in other_data],
             }
@@ -138,16 +159,18 @@ def _variant_object(data: bytes, entries: dict[str, Entry]) -> Object:
     and `entries` has each node's entry at that index, by address."""
     nodes = sorted(address for address, entry in entries.items() if entry.data == data)
     entry = entries[nodes[0]]
+    lines = entry_commands(entry, readable=True)
     return {
         "nodes": nodes,
         "term": entry.term,
-        "lines": _shortened(entry_commands(entry, readable=True)),
+        "lines": _shortened(lines, lines),
     }
 
 
-def _shortened(lines: list[str]) -> list[str]:
-    """Return the first _LINES_MAX lines, followed by a count of any that are left out."""
-    omitted = len(lines) - _LINES_MAX
-    if omitted > 0:
-        return [*lines[:_LINES_MAX], f"and {omitted:,} more"]
-    return lines
+def _shortened(lines: list[str], matching_lines: list[str]) -> list[str]:
+    """Return the lines. If they are too many, return the first that match the search, followed by
+    a count of the others."""
+    if len(lines) <= _LINES_MAX:
+        return lines
+    shown = matching_lines[:_LINES_MAX]
+    return [*shown, f"and {len(lines) - len(shown):,} more"]

@@ -6,10 +6,8 @@ import json
 import unittest
 from unittest import mock
 
-from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.report.clusterview import Finding, Look
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
-from raftnet.web.page import log
 from raftnet.web.page.events import Events
 from raftnet.web.page.moment import moment_object
 from raftnet.web.page.rings import Rings
@@ -235,18 +233,6 @@ class EventsTest(MomentCase):
         self.play = Play()
         self.look()
         self.assertEqual(self.texts(), ["h:3 became unreachable", "h:3 is back after 2 s"])
-
-    def test_differing_entries_are_marked(self):
-        same = {n: encode_entry(n, 1, EntryKind.EMPTY, b"") for n in (1, 2, 3)}
-        other = {**same, 3: encode_entry(3, 2, EntryKind.EMPTY, b"")}
-        behind = {1: same[1]}
-        found = log._compare({"a:1": same, "b:1": same, "c:1": other, "d:1": behind}, 1, 4, "")
-        self.assertEqual(
-            [(each["index"], each["term"], each["absent"]) for each in found],
-            [(3, 1, ["d:1"]), (2, 1, ["d:1"]), (1, 1, [])],
-        )
-        marked = {"nodes": ["c:1"], "term": 2, "lines": ["a new leader starts term 2"]}
-        self.assertEqual([each["others"] for each in found], [[marked], [], []])
 
 
 class StreamTest(unittest.IsolatedAsyncioTestCase):

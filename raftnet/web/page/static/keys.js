@@ -1,19 +1,24 @@
 // The Keys view: the keys as folders, split at their slashes, beside the editor of one key.
 
-import {feed} from "./ask.js";
+import {outdated} from "./ask.js";
 import {h} from "./dom.js";
 import {KeyEditor} from "./keyeditor.js";
-import {keySearch} from "./keysearch.js";
-import {Pages} from "./pages.js";
+import {KeySearch} from "./keysearch.js";
+import {PagedFeed} from "./pagedfeed.js";
 import {errorAlert, loading} from "./parts.js";
-import {count, encode, name, readable} from "./text.js";
+import {count, encode, name, readable, visible} from "./text.js";
 
-// Links to the folder and to each folder above it.
+const SLASH = "%2F";
+
+const partName = text => name(visible(text) || "(empty)");
+
+// Links to the folder and to each folder above it. The addresses are cut from the escaped folder,
+// because its readable form has lost any bytes that are not UTF-8.
 function breadcrumbs(folder) {
-  const parts = readable(folder).split("/").slice(0, -1);
+  const parts = folder.split(new RegExp(SLASH, "i")).slice(0, -1);
   const links = parts.map((part, at) => {
-    const path = encode(`${parts.slice(0, at + 1).join("/")}/`);
-    return [" / ", h("a", {key: at, href: `#/keys/${path}`}, name(part || "(empty)"))];
+    const path = parts.slice(0, at + 1).join(SLASH) + SLASH;
+    return [" / ", h("a", {key: at, href: `#/keys/${path}`}, partName(readable(part)))];
   });
   const root = h("a", {href: "#/keys"}, "All keys");
   return h("nav", {class: "way", "aria-label": "Folders"}, root, links);
@@ -23,7 +28,7 @@ const folderRow = folder =>
   h(
     "li",
     {key: `/${folder.path}`, class: "folder"},
-    h("a", {href: `#/keys/${folder.path}`}, name(`${folder.name}/`)),
+    h("a", {href: `#/keys/${folder.path}`}, partName(folder.name), "/"),
   );
 
 // The form only opens the editor. Saving there creates the key.
@@ -52,7 +57,6 @@ class KeysView {
   title = "Keys";
   #folder; // escaped, like #openKey
   #redraw;
-  #pages = new Pages();
   #list;
   #search;
   #openKey;
@@ -61,13 +65,18 @@ class KeysView {
   constructor(folder, key, redraw) {
     this.#folder = folder;
     this.#redraw = redraw;
-    this.#list = feed(this.#url(), redraw);
-    this.#search = keySearch(folder, redraw);
+    const isEmpty = ({folders, keys}) => folders.length + keys.length === 0;
+    this.#list = new PagedFeed(`page/keys?in=${folder}`, redraw, isEmpty);
+    this.#search = new KeySearch(folder, redraw);
     this.#edit(key);
   }
 
   get back() {
     return this.#openKey ? `#/keys/${this.#folder}` : "#/keys";
+  }
+
+  get hasDraft() {
+    return this.#editor?.hasDraft;
   }
 
   // Opening another key of this folder keeps the page of the list and the search.
@@ -91,6 +100,8 @@ class KeysView {
   draw(moment, canAct) {
     return [
       h("div", {class: "tools"}, h("h1", {}, "Keys"), breadcrumbs(this.#folder)),
+      moment.shard > 0 &&
+        h("p", {class: "about"}, `Only the keys of shard ${moment.shard} are listed.`),
       errorAlert(this.#list.error),
       h(
         "div",
@@ -98,8 +109,8 @@ class KeysView {
         h(
           "section",
           {"aria-label": "Keys in this folder"},
-          this.#search.field(),
-          this.#search.results(key => this.#drawKey(key)) ?? this.#drawFolder(),
+          this.#search.drawField(),
+          this.#search.drawResults(key => this.#drawKey(key)) ?? this.#drawFolder(moment),
           newKeyForm(this.#folder, canAct),
         ),
         this.#editor?.draw(moment, canAct),
@@ -109,7 +120,7 @@ class KeysView {
 
   #edit(key) {
     const onChange = text => {
-      this.#list.again();
+      this.#list.reload();
       this.#search.update(key, text);
     };
     this.#editor?.end();
@@ -117,30 +128,15 @@ class KeysView {
     this.#editor = key ? new KeyEditor(key, this.#redraw, onChange) : null;
   }
 
-  #url() {
-    const parameters = new URLSearchParams();
-    if (this.#pages.cursor) parameters.set("after", this.#pages.cursor);
-    return `page/keys?${parameters}&in=${this.#folder}`;
-  }
-
-  #previousPage() {
-    this.#pages.previous();
-    this.#list.ask(this.#url());
-  }
-
-  #nextPage(cursor) {
-    this.#pages.next(cursor);
-    this.#list.ask(this.#url());
-  }
-
-  #drawFolder() {
+  #drawFolder(moment) {
     if (!this.#list.data) return !this.#list.error && loading();
-    const {folders, keys, more} = this.#list.data;
+    const {folders, keys, time} = this.#list.data;
     const rows = [...folders.map(folderRow), ...keys.map(key => this.#drawKey(key))];
     return [
+      !this.#list.error && outdated(moment, time),
       rows.length === 0 && h("p", {class: "empty"}, "There are no keys here yet."),
       h("ul", {class: "tree"}, rows),
-      this.#drawPager(more),
+      this.#list.drawPager(`Page ${this.#list.index + 1}`),
     ];
   }
 
@@ -152,20 +148,13 @@ class KeysView {
       h(
         "a",
         {href: `#/keys/${this.#folder}/${key.path}`, "aria-current": isOpen && "true"},
-        name(key.name),
-        h("span", {class: "value"}, key.text ?? count(key.size, "byte")),
+        partName(key.name),
+        h(
+          "span",
+          {class: "value"},
+          key.text === null ? count(key.size, "byte") : visible(key.text.replaceAll("\r\n", "\n")),
+        ),
       ),
-    );
-  }
-
-  #drawPager(nextCursor) {
-    const {isFirst} = this.#pages;
-    if (isFirst && !nextCursor) return null;
-    return h(
-      "p",
-      {class: "pager"},
-      h("button", {disabled: isFirst, onclick: () => this.#previousPage()}, "Previous"),
-      h("button", {disabled: !nextCursor, onclick: () => this.#nextPage(nextCursor)}, "Next"),
     );
   }
 }

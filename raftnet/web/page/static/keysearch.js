@@ -3,6 +3,8 @@
 
 import {get, question} from "./ask.js";
 import {h} from "./dom.js";
+import {pageButton, withCursor} from "./pages.js";
+import {errorAlert} from "./parts.js";
 import {count, encode, number} from "./text.js";
 
 const PAGE = 100; // the search pauses after this many further results
@@ -21,74 +23,112 @@ function progressText({keys, scanned, after}, isRunning) {
   return `${count(keys.length, "match", "matches")} in ${part}${among}. Values are not searched.`;
 }
 
-export function keySearch(folder, redraw) {
-  let find = "";
-  let scan = null; // the state of the current search; its `after` is null at the end
-  const isDue = () => scan && scan.after !== null && !scan.error && scan.keys.length < scan.wanted;
+export class KeySearch {
+  #folder;
+  #redraw;
+  #scan = null; // the state of the current search; its `after` is null at the end
+  #scanner;
 
-  const asked = question(async () => {
-    if (!isDue()) return;
-    const own = scan;
-    try {
-      const query = `in=${folder}&find=${encode(find)}&after=${own.after}`;
-      const {keys, scanned, more} = await get(`page/keys/search?${query}`);
-      own.keys.push(...keys);
-      own.scanned += scanned;
-      own.after = more;
-    } catch (error) {
-      own.error = error.message;
-    }
-    if (isDue()) asked.load();
-  }, redraw);
-
-  function proceed() {
-    if (scan) Object.assign(scan, {error: "", wanted: scan.keys.length + PAGE});
-    asked.load();
-    redraw();
+  // `folder` is escaped.
+  constructor(folder, redraw) {
+    this.#folder = folder;
+    this.#redraw = redraw;
+    this.#scanner = question(() => this.#scanNextPart(), redraw);
   }
 
-  function start(text) {
-    find = text;
-    scan = text ? {keys: [], scanned: 0, after: ""} : null;
-    proceed();
+  end() {
+    this.#scan = null;
+    this.#scanner.end();
   }
 
-  return {
-    end: asked.end,
-    // Applies a change that was made in the editor.
-    update: (path, text) => {
-      if (!scan) return;
-      scan.keys = withChange(scan.keys, path, text);
-    },
-    field: () =>
+  // Applies a change that was made in the editor.
+  update(path, text) {
+    if (this.#scan) this.#scan.keys = withChange(this.#scan.keys, path, text);
+  }
+
+  drawField() {
+    const field = h("input", {
+      type: "search",
+      id: "search",
+      placeholder: this.#folder ? "Search this folder ( / )" : "Search all keys ( / )",
+      value: this.#scan?.find ?? "",
+      dir: "auto",
+      "aria-label": "Search keys by name",
+      oninput: event => this.#start(event.target.value),
+      onkeydown: event => event.key === "Enter" && this.#enter(event),
+    });
+    return h("div", {class: "tools"}, field);
+  }
+
+  // Returns null if there is no search. `row` draws one key.
+  drawResults(row) {
+    const scan = this.#scan;
+    if (!scan) return null;
+    const isRunning = this.#isRunning;
+    const again = h(
+      "button",
+      {class: "plain", onclick: () => this.#start(scan.find)},
+      "Search again",
+    );
+    const proceed = pageButton("Continue searching", isRunning, () => this.#proceed());
+    return [
       h(
-        "div",
-        {class: "tools"},
-        h("input", {
-          type: "search",
-          id: "search",
-          placeholder: folder ? "Search this folder ( / )" : "Search all keys ( / )",
-          value: find,
-          dir: "auto",
-          "aria-label": "Search keys by name",
-          oninput: event => start(event.target.value),
-          onkeydown: event => event.key === "Enter" && document.querySelector(".found a")?.click(),
-        }),
+        "p",
+        {key: "progress", class: "about progress"},
+        h("span", {role: "status", "aria-busy": String(isRunning)}, progressText(scan, isRunning)),
+        " ",
+        !isRunning && again,
       ),
-    results: row =>
-      scan && [
-        h(
-          "p",
-          {key: "progress", class: "about progress"},
-          h("span", {role: "status", "aria-busy": String(isDue())}, progressText(scan, isDue())),
-          " ",
-          !isDue() && h("button", {class: "plain", onclick: () => start(find)}, "Search again"),
-        ),
-        h("ul", {key: "found", class: "tree found"}, scan.keys.map(row)),
-        scan.error && h("p", {class: "error", role: "alert"}, scan.error),
-        scan.after !== null &&
-          !isDue() &&
-          h("p", {class: "pager"}, h("button", {onclick: proceed}, "Continue searching")),
-      ],
-  };
+      h("ul", {key: "found", class: "tree found"}, scan.keys.map(row)),
+      errorAlert(scan.error),
+      scan.after !== null && h("p", {key: "pager", class: "pager"}, proceed),
+    ];
+  }
+
+  get #isRunning() {
+    const scan = this.#scan;
+    return scan !== null && scan.after !== null && !scan.error && scan.keys.length < scan.wanted;
+  }
+
+  #start(find) {
+    this.#scan = find ? {find, keys: [], scanned: 0, after: ""} : null;
+    this.#proceed();
+  }
+
+  #proceed() {
+    if (this.#scan) Object.assign(this.#scan, {error: "", wanted: this.#scan.keys.length + PAGE});
+    this.#scanner.load();
+    this.#redraw();
+  }
+
+  async #scanNextPart() {
+    if (!this.#isRunning) return;
+    const scan = this.#scan;
+    try {
+      const url = `page/keys/search?in=${this.#folder}&find=${encode(scan.find)}`;
+      const {keys, scanned, more} = await get(withCursor(url, scan.after));
+      scan.keys.push(...keys);
+      scan.scanned += scanned;
+      scan.after = more;
+    } catch (error) {
+      scan.error = error.message;
+    }
+    this.#openFirstIfWanted();
+    if (this.#isRunning) this.#scanner.load();
+  }
+
+  #enter(event) {
+    event.preventDefault(); // or it would press a button of the question about a draft
+    if (this.#scan) this.#scan.opensFirst = true;
+    this.#openFirstIfWanted();
+  }
+
+  // Enter may come before the current search has found a key.
+  #openFirstIfWanted() {
+    if (!this.#scan?.opensFirst) return;
+    const [first] = this.#scan.keys;
+    if (!first && this.#isRunning) return;
+    this.#scan.opensFirst = false;
+    if (first) location.hash = `#/keys/${this.#folder}/${first.path}`;
+  }
 }

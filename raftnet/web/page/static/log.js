@@ -1,9 +1,8 @@
 // The Log view: the entries of the Raft log, the latest first, and where the nodes' logs differ.
 
-import {feed} from "./ask.js";
 import {h} from "./dom.js";
 import {termFill} from "./nodes.js";
-import {Pages} from "./pages.js";
+import {PagedFeed} from "./pagedfeed.js";
 import {errorAlert, loading} from "./parts.js";
 import {number} from "./text.js";
 
@@ -48,18 +47,15 @@ function table(entries) {
 class LogView {
   title = "Log";
   #query = {find: "", node: ""};
-  #pages = new Pages();
   #feed;
-  #redraw;
 
   constructor(redraw) {
-    this.#redraw = redraw;
-    this.#feed = feed(this.#url(), redraw);
+    this.#feed = new PagedFeed(this.#url(), redraw);
   }
 
   // Only the first page gets new entries. The log is also read while there is no leader.
   look({index}) {
-    if (this.#pages.isFirst) this.#feed.look({index});
+    if (this.#feed.index === 0 || this.#feed.error) this.#feed.look({index});
   }
 
   end() {
@@ -68,40 +64,23 @@ class LogView {
 
   draw(moment) {
     const {data, error} = this.#feed;
+    const isOfChosenNode = data?.node === this.#query.node;
     return [
       this.#drawTools(moment.nodes),
       errorAlert(error),
-      data ? this.#drawContent(data) : !error && loading(),
+      isOfChosenNode ? this.#drawContent(data) : !error && loading(),
     ];
   }
 
   // --- Requests
 
   #url() {
-    const parameters = new URLSearchParams({limit: PAGE_SIZE, ...this.#query});
-    if (this.#pages.cursor) parameters.set("before", this.#pages.cursor);
-    return `page/log?${parameters}`;
-  }
-
-  #load() {
-    this.#feed.ask(this.#url());
-    this.#redraw();
+    return `page/log?${new URLSearchParams({limit: PAGE_SIZE, ...this.#query})}`;
   }
 
   #changeQuery(changes) {
     Object.assign(this.#query, changes);
-    this.#pages.reset();
-    this.#load();
-  }
-
-  #showNewer() {
-    this.#pages.previous();
-    this.#load();
-  }
-
-  #showOlder() {
-    this.#pages.next(this.#feed.data.before);
-    this.#load();
+    this.#feed.ask(this.#url());
   }
 
   // --- Drawing
@@ -128,21 +107,16 @@ class LogView {
     return h("div", {class: "tools"}, h("h1", {}, "Log"), search, h("label", {}, "Node ", choice));
   }
 
-  #drawContent({entries, silent, searched, before}) {
-    const {find} = this.#query;
-    const emptyText = find ? "No match in the entries searched." : "The log is empty.";
+  #drawContent({entries, silent, searched, more, is_compacted}) {
+    const emptyText = searched ? "No match in the entries searched." : "There are no entries.";
+    const position = searched && more && `searched back to entry ${number(more)}`;
     return [
       silent.length > 0 && h("p", {class: "about"}, `No reply from ${silent.join(", ")}.`),
       h("div", {class: "wide", tabindex: 0}, table(entries)),
       entries.length === 0 && h("p", {class: "empty"}, emptyText),
       searched && h("p", {class: "about"}, searched),
-      h(
-        "p",
-        {class: "pager"},
-        h("button", {disabled: this.#pages.isFirst, onclick: () => this.#showNewer()}, "Newer"),
-        before && find && h("span", {}, `searched back to entry ${number(before)}`),
-        h("button", {disabled: !before, onclick: () => this.#showOlder()}, "Older"),
-      ),
+      is_compacted && h("p", {class: "about"}, "Older entries have been replaced by a snapshot."),
+      this.#feed.drawPager(position, ["Newer", "Older"]),
     ];
   }
 }
