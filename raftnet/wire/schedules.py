@@ -24,6 +24,7 @@ from raftnet.wire.jobs import Send
 from raftnet.wire.operations import Operation
 from raftnet.wire.pages import START, Cursor
 
+SKIP_MISSED_FIELD = "raftnet_skip_missed"  # of a task's message; its value is the schedule's name
 TICK_PLACEHOLDER = b"{tick}"
 _OPTIONS = struct.Struct(">BQ")  # priority, time to live
 _TIMES = struct.Struct(">QQQi")  # version, two Unix times, a UTC offset

@@ -2,6 +2,7 @@
 its message.
 """
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
 from raftnet.client.calls.queues import read_changed
@@ -94,9 +95,11 @@ def get(queue: bytes, name: str) -> Steps[schedules.Schedule | None]:
     return None
 
 
-def run(queue: bytes, name: str, now_s: int) -> Steps[int | None]:
+def run(
+    queue: bytes, name: str, now_s: int, check: Callable[[bytes], None] | None = None
+) -> Steps[int | None]:
     """Enqueue a schedule's message as a tick at `now_s` would. Returns the message's id, or None if
-    there is no such schedule."""
+    there is no such schedule. `check` gets the stored message first, and may raise an error."""
 
     def read_message_id(_: int, payload: bytes) -> int:
         message_id, _is_duplicate = queueresults.decode_enqueue_with_result(payload)[0]
@@ -105,6 +108,8 @@ def run(queue: bytes, name: str, now_s: int) -> Steps[int | None]:
     stored = yield from get(queue, name)
     if stored is None:
         return None
+    if check is not None:
+        check(stored.message)
     # `send_of` returns the arguments of the command SEND, with the time in the place of "{tick}".
     command = jobs.encode_send(schedules.send_of(stored, now_s))
     # If this call's outcome is unknown, the user can repeat (resume) it. The client checks that the

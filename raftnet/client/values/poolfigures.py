@@ -9,6 +9,7 @@ from its write, and a node knows the age of the key, so the clocks of the machin
 
 import math
 import re
+import time
 from collections import Counter
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
@@ -161,7 +162,7 @@ class PoolInfo:
     """A worker pool. `name` is host:pid, and `started` a Unix time. Its `state` is "running",
     "exited", or "silent" if it was killed or cannot write. `busy` counts the running jobs, of which
     `running` lists up to 1,000 for each queue. If the pool is a Celery worker, `celery` is its node
-    name, such as celery@host."""
+    name, such as celery@host. `age_s` is the time since its newest report."""
 
     name: str
     id: str
@@ -173,6 +174,7 @@ class PoolInfo:
     busy: int
     running: list[ActiveJob]
     celery: str = ""
+    age_s: float = 0.0
 
 
 class Record(NamedTuple):
@@ -186,11 +188,13 @@ class Record(NamedTuple):
 @dataclass
 class Figures:
     """The records of some queues. `consumers` has the names of all that hold or await a message,
-    and `gaps` says in sentences what could not be read."""
+    and `gaps` says in sentences what could not be read. Their ages count back from the Unix time
+    `read_at`."""
 
     records: list[Record] = field(default_factory=list)
     consumers: set[str] = field(default_factory=set)
     gaps: list[str] = field(default_factory=list)
+    read_at: float = field(default_factory=time.time, compare=False)
 
     def add(self, other: Figures) -> None:
         """Merge the figures of another shard into these, without duplicates."""
@@ -226,8 +230,16 @@ class Figures:
                 pools[record.pool.id] = replace(record.pool, queues=[], busy=0, running=[])
             pool = pools[record.pool.id]
             pool.queues.append(record.queue)
+            pool.age_s = min(pool.age_s, record.pool.age_s)
             pool.busy += record.pool.busy
             pool.running += record.pool.running
+        # An idle queue is written seldom, so its record may still seem current. It does not count
+        # unless it is clearly newer than the overdue record.
+        for record in records:
+            pool = pools[record.pool.id]
+            is_newest = record.pool.age_s - pool.age_s < _LATE_S
+            if pool.state == "running" and record.pool.state == "silent" and is_newest:
+                pools[pool.id] = replace(pool, state="silent", busy=0, running=[])
         return sorted(pools.values(), key=lambda pool: (pool.name, pool.started))
 
 
@@ -294,6 +306,7 @@ def _decode_pool(fields: dict[str, Any], queue: str, pool_id: str, age_s: float)
         busy=busy,
         running=running,
         celery=_text(fields.get("celery", "")),
+        age_s=round(age_s, 1),
     )
 
 

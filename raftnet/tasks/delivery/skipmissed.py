@@ -18,9 +18,9 @@ from raftnet.tasks.calls import read_body
 from raftnet.tasks.delivery.conditional import digest
 from raftnet.tasks.workflows.checkpoints import DAY_S, Checkpoints
 from raftnet.wire import reservedkeys
+from raftnet.wire.schedules import SKIP_MISSED_FIELD as FIELD
 from raftnet.wire.schedules import Schedule
 
-FIELD = "raftnet_skip_missed"  # of the message; its value is the schedule's name
 _SUCCESSORS_MAX = 20  # to look at; other jobs may share the schedule's group
 
 

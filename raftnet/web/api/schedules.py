@@ -4,7 +4,12 @@ A *schedule* belongs to a queue, and enqueues a fixed message at each *tick*: at
 a cron rule. `call.name` returns a path parameter, and `call.given` has the query parameters.
 """
 
+import hashlib
+import time
+
+from raftnet.client.calls import schedules
 from raftnet.client.calls.schedules import Schedule
+from raftnet.client.running import perform
 from raftnet.client.values.checks import to_bytes
 from raftnet.config import MachineConfig
 from raftnet.input.quantities import read_time
@@ -49,8 +54,18 @@ async def unschedule(call: Call) -> Response:
 
 
 async def run_schedule(call: Call) -> Response:
-    """Enqueue a schedule's message now."""
-    message_id = await call.queue.run_schedule(call.name("name"))
+    """Enqueue a schedule's message now. With `?sha256=`, do so only if it has that hash."""
+
+    def check(message: bytes) -> None:
+        expected = call.given.get("sha256")
+        if expected is not None and expected != hashlib.sha256(message).hexdigest():
+            raise Problem(
+                409, "the schedule has a different message now, so nothing was enqueued: check it"
+            )
+
+    queue, name = call.names["queue"], call.name("name")
+    now_s = int(time.time())
+    message_id = await perform(call.client, lambda _: schedules.run(queue, name, now_s, check))
     if message_id is None:
         raise _not_found(call)
     if call.wants_json:
@@ -67,10 +82,10 @@ def _not_found(call: Call) -> Problem:
 
 async def list_schedules(call: Call) -> Response:
     """List the schedules that the query selects."""
-    schedules = await call.client.schedules(call.given.get("queue"))
+    rows = await call.client.schedules(call.given.get("queue"))
     if call.wants_json:
-        return await answers.objects(schedules, schedule_object)
-    return await answers.table(schedules, _cells)
+        return await answers.objects(rows, schedule_object)
+    return await answers.table(rows, _cells)
 
 
 def _cells(row: Schedule) -> list[str]:
@@ -129,8 +144,10 @@ ROUTES = (
         {
             201: Answer("the id of the new message", LINES | as_json(ref("Enqueued"))),
             404: "there is no such schedule",
+            409: "the schedule's message does not match `sha256`",
         },
-        headers=(IDEMPOTENCY_KEY,),
+        (Parameter("sha256", str.lower, "enqueue only if the stored message has this hex digest"),),
+        (IDEMPOTENCY_KEY,),
     ),
     Route(
         "GET",

@@ -10,6 +10,8 @@
     rings.py          the figures of the last hours, in a file of fixed size
     recorder.py, plots.py     writing those figures, and reading them as rates and totals
     queues.py, queueview.py, workers.py, log.py, keys.py    the data for each view
+    consumersurvey.py, consumerreads.py, consumersweep.py    finding the consumers for workers.py
+    sortedpages.py    the pages of a list that this process holds in memory
     schedules.py, tasks.py    the views that cover every shard
     jobview.py, groups.py     one job with its workflow; a queue's largest groups
     messagelist.py, deadletters.py, reasons.py    a queue's tabs, and dead letters by reason

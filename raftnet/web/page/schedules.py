@@ -9,6 +9,8 @@ A *tick* is one due time of a schedule.
 """
 
 import asyncio
+import hashlib
+import time
 from functools import partial
 from math import inf
 from typing import NamedTuple
@@ -16,9 +18,11 @@ from weakref import WeakKeyDictionary
 
 from raftnet.client import Schedule
 from raftnet.client.aio.client import AsyncClient
+from raftnet.client.calls import schedules
 from raftnet.client.calls.topics import as_text
-from raftnet.client.values.checks import COUNT_MAX, to_bytes
-from raftnet.report.jsonforms import Object
+from raftnet.client.running import perform
+from raftnet.client.values.checks import to_bytes
+from raftnet.report.jsonforms import Object, printable
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import short
@@ -27,12 +31,16 @@ from raftnet.web.http.messages import Problem, Response
 from raftnet.web.observer.sharedread import SharedRead
 from raftnet.web.page.jobs import lateness_s, schedule_row
 from raftnet.web.page.queues import link_to, path_of
-from raftnet.web.page.routing import number_up_to, shards_in_use
+from raftnet.web.page.routing import page_route, shards_in_use
+from raftnet.web.page.sortedpages import AFTER, page_of
 from raftnet.web.page.stream import Stream
+from raftnet.wire.queuecommands import Setting
+from raftnet.wire.schedules import SKIP_MISSED_FIELD
 
-SHOWN = 100  # schedules per page
+_PREVIEW_CHARACTERS = 300
 _PAUSE_MAX_S = 5.0  # the longest pause after a slow listing
 _READ_TIMEOUT_S = 10.0  # after this time, a leader counts as unreachable
+_OLD_S = _READ_TIMEOUT_S + _PAUSE_MAX_S  # an older listing is from before a break
 _WAIT_S = 2.0  # the wait for one shard of a store, so that it does not delay the others
 
 
@@ -41,6 +49,7 @@ class _Listing(NamedTuple):
 
     schedules: list[Schedule] | None
     late_max_s: float = 0.0  # the longest delay of a tick, as the leader reports it
+    read_at: float = 0.0  # by the monotonic clock
 
 
 _READS: WeakKeyDictionary[Stream, SharedRead[_Listing]] = WeakKeyDictionary()
@@ -60,6 +69,8 @@ async def _listing(call: Call, shard: int) -> _Listing:
     listing = await shared.get(partial(_read, stream, service.client), wait_s)
     if isinstance(listing, str):  # the text of an error
         return _Listing(None)
+    if time.monotonic() - listing.read_at > _OLD_S:  # the shard has not answered a newer read
+        return _Listing(None)
     return listing
 
 
@@ -67,20 +78,19 @@ async def _read(stream: Stream, client: AsyncClient) -> _Listing:
     """Read all schedules from the leader, unless its statistics show that there are none."""
     leader_address = await stream.leader()
     leader_statistics = stream.report and stream.report.leader  # from the newest poll, if any
-    if not leader_statistics:
-        return _Listing(await client.schedules(None, leader_address))
-    # How late the most overdue schedule is, as the leader measures it.
-    late_max_s = leader_statistics.numbers.get("schedule_late_ms", 0) / 1000
-    if not leader_statistics.numbers.get("schedules"):
-        return _Listing([], late_max_s)
-    return _Listing(await client.schedules(None, leader_address), late_max_s)
+    late_max_s = 0.0  # how late the most overdue schedule is, as the leader measures it
+    if leader_statistics:
+        late_max_s = leader_statistics.numbers.get("schedule_late_ms", 0) / 1000
+    found = []
+    if not leader_statistics or leader_statistics.numbers.get("schedules"):
+        found = await client.schedules(None, leader_address)
+    return _Listing(found, late_max_s, time.monotonic())
 
 
 def schedules_object(
-    listings: dict[int, _Listing], find: str, only_late: bool, start: int
+    listings: dict[int, _Listing], find: str, only_late: bool, after: str
 ) -> Object:
     """Return one page of the schedules whose name or queue contains `find`. `listings` is by shard.
-    The page is the one that includes match number `start`, or the last page if there are fewer.
 
     The order is by queue and name, and not by the next tick, so that rows stay where the user
     clicks."""
@@ -99,20 +109,16 @@ def schedules_object(
             if find in schedule.queue.casefold() or find in schedule.name.casefold():
                 matches[schedule.queue, schedule.name] = (schedule, shard)
 
-    position = max(0, min(start, len(matches) - 1))
-    page_start = position // SHOWN * SHOWN
+    keys, position = page_of(matches, tuple, after)
     rows = []
-    for key in sorted(matches)[page_start : page_start + SHOWN]:
+    for key in keys:
         schedule, shard = matches[key]
         row = schedule_row(schedule, listings[shard].late_max_s)
         row["path"] = path_of(to_bytes(schedule.name))
         row["queue"] = link_to(to_bytes(schedule.queue))
         row["shard"] = shard
         rows.append(row)
-    return {
-        "count": len(matches),
-        "start": page_start,
-        "limit": SHOWN,
+    return position | {
         "late": late_count,
         "unreachable": [shard for shard, listing in listings.items() if listing.schedules is None],
         "schedules": rows,
@@ -132,12 +138,35 @@ async def get_schedules(call: Call) -> Response:
             dict(zip(shards, listings, strict=True)),
             find=as_text(given.get("find", b"")),
             only_late="late" in given,
-            start=given.get("start", 0),
+            after=given.get("after", ""),
         )
     )
 
 
+async def get_schedule(call: Call) -> Response:
+    """Return a schedule's message, and the facts that decide what happens if it is enqueued now."""
+    queue, name = call.names["queue"], call.name("name")
+    stored, description = await asyncio.gather(
+        perform(call.client, lambda _: schedules.get(queue, name)), call.queue.describe()
+    )
+    if stored is None:
+        raise Problem(404, "the schedule no longer exists")
+    text = printable(stored.message)
+    if len(text) > _PREVIEW_CHARACTERS:
+        text = text[:_PREVIEW_CHARACTERS] + "…"
+    return answers.document(
+        {
+            "text": text,
+            "sha256": hashlib.sha256(stored.message).hexdigest(),
+            "may_be_skipped": f'"{SKIP_MISSED_FIELD}"'.encode() in stored.message,
+            "subscribers": description.subscribers,
+            "paused": bool(description.settings.get(Setting.PAUSED)),
+        }
+    )
+
+
 ROUTES = (
+    page_route("/page/schedules/{queue}/{name}", get_schedule),
     Route(
         "GET",
         "/page/schedules",
@@ -147,7 +176,7 @@ ROUTES = (
         (
             Parameter("find", short, "only schedules whose name or queue contains this text"),
             Parameter("late", str, "only schedules whose next tick is overdue"),
-            Parameter("start", number_up_to(COUNT_MAX), "position of the first schedule"),
+            AFTER,
         ),
     ),
 )

@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 from raftnet.client.aio.client import AsyncClient
 from raftnet.localcluster.processes import wait_until
 from raftnet.report.messagesearch import MessageSearch
-from raftnet.web.page import deadletters, reasons, workers
+from raftnet.web.page import consumerreads, consumersurvey, deadletters, reasons, workers
 from tests.report.celerymessages import CALL, TASK_ID, celery_message
 from tests.support import forks
 from tests.web.page.failures import bury
@@ -168,8 +168,10 @@ class RoutesTest(unittest.TestCase):
         (leased,) = queue.lease(3_600, consumer="celery-worker")
 
         async def read_workers(stream, client):
-            survey = workers.Survey()
-            reading = await workers._read_queue(client, await stream.leader(), b"celery", 10, 1)
+            survey = consumersurvey.Survey()
+            reading = await consumerreads.read_queue(
+                client, await stream.leader(), b"celery", 10, 1
+            )
             survey.note(1, {b"celery": reading})
             return workers.workers_object(survey, "")
 

@@ -46,8 +46,8 @@ class SchedulesTest(unittest.IsolatedAsyncioTestCase):
         )
         for given, count, start, first in (
             ({}, 251, 0, "<b> stuck"),
-            ({"start": 100}, 251, 100, "099"),
-            ({"start": 900}, 251, 200, "199"),
+            ({"after": '["q", "098"]'}, 251, 100, "099"),
+            ({"after": '["q", "198 is gone"]'}, 251, 200, "199"),
             ({"find": b"24"}, 13, 0, "024"),
             ({"find": "zÜ".encode()}, 1, 0, "<b> stuck"),
             ({"late": ""}, 1, 0, "<b> stuck"),
@@ -106,6 +106,24 @@ class SchedulesTest(unittest.IsolatedAsyncioTestCase):
                 [(row["queue"]["name"], row["shard"]) for row in found["schedules"]], rows
             )
             self.assertEqual(found["unreachable"], unreachable)
+
+    async def test_the_pages_continue_across_shards_while_schedules_go(self):
+        own = service_with(*((f"{n:03}\udcff", "s", FAR_S) for n in range(0, 150, 2)))
+        other = service_with(*((f"{n:03}\udcff", "s", FAR_S) for n in range(1, 150, 2)))
+        own.store.map = mock.Mock(in_use=lambda: [1, 2])
+        own.shards = mock.Mock(get=mock.AsyncMock(side_effect={2: other}.get))
+        first = await self.get(own)
+        del other.client.schedules.return_value[:50]
+        self.now_s += 1
+        second = await self.get(own, after=first["more"])
+        names = [row["queue"]["name"] for row in first["schedules"] + second["schedules"]]
+        self.assertEqual((names, second["more"]), ([f"{n:03}\\xff" for n in range(150)], None))
+
+    async def test_an_old_listing_is_not_shown_as_current(self):
+        service = service_with(("q", "s", FAR_S))
+        await self.get(service)
+        with mock.patch.object(schedules, "_OLD_S", -1), self.assertRaises(Problem):
+            await self.get(service)
 
     async def test_a_shard_that_hangs_does_not_delay_the_others(self):
         own, other = service_with(("a", "s", FAR_S)), service_with(("b", "s", FAR_S))

@@ -9,12 +9,16 @@ from urllib.parse import quote, unquote_to_bytes
 
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.calls.dequeues import dequeue_once
+from raftnet.client.values.poolfigures import Figures
 from raftnet.localcluster.processes import LocalCluster
 from raftnet.web.observer.observer import Observer
-from raftnet.web.page import keys, workers
+from raftnet.web.page import consumerreads, consumersurvey, keys, workers
+from raftnet.web.page.consumerreads import Consumer, Held, Reading
+from raftnet.web.page.consumersurvey import Survey
 from raftnet.web.page.stream import Stream
-from raftnet.web.page.workers import Consumer, Held, Survey, workers_object
+from raftnet.web.page.workers import workers_object
 from tests.support import forks
+from tests.web.page.pools import record
 
 setUpModule = forks.instead_of_starts
 
@@ -22,11 +26,11 @@ POOL, OTHER = Consumer("named", b"Pool:1"), Consumer("named", b"other:2")
 
 
 def holding(consumer, *times, queue=b"q"):
-    return [(consumer, Held(since, int(since), 1, queue)) for since in times], Counter()
+    return Reading([(consumer, Held(since, int(since), 1, queue)) for since in times], Counter())
 
 
 def waiting(*consumers):
-    return [], Counter(consumers)
+    return Reading([], Counter(consumers))
 
 
 def states(survey, find=""):
@@ -71,27 +75,73 @@ class SurveyTest(unittest.TestCase):
             self.assertEqual([each["id"] for each in row["messages"]], ids)
         self.assertEqual(states(survey, "nobody"), {})
 
-    def test_of_too_many_consumers_the_longest_running_are_shown(self):
+    def test_the_pages_continue_while_consumers_go(self):
+        many = [Consumer("named", b"%03d\xff" % n) for n in range(150)]
         survey = Survey()
-        survey.note(
-            500,
-            {
-                b"q": waiting(*(Consumer("named", b"%d" % n) for n in range(150))),
-                b"r": holding(OTHER, *range(30, 0, -1)),
-            },
-        )
-        found = workers_object(survey, "")
+        survey.note(5_000, {b"q": waiting(*many), b"r": holding(OTHER, *range(30, 0, -1))})
+        first = workers_object(survey, "")
         self.assertEqual(
-            [found[name] for name in ("count", "busy", "idle", "held")], [151, 1, 150, 30]
+            [first[name] for name in ("count", "busy", "idle", "held")], [151, 1, 150, 30]
         )
-        self.assertEqual(len(found["consumers"]), 100)
-        self.assertEqual(
-            [each["id"] for each in found["consumers"][-1]["messages"]], list(range(1, 11))
-        )
+        long_running, *rows = first["consumers"]
+        self.assertEqual([each["id"] for each in long_running["messages"]], list(range(1, 11)))
+        survey.note(6_000, {b"q": waiting(*many[99:])})
+        rows += workers_object(survey, "", first["more"])["consumers"]
+        self.assertEqual([row["name"] for row in rows], [f"{n:03}\\xff" for n in range(150)])
+
+    def row_at(self, now, readings, *records, survey=None):
+        survey = survey or Survey()
+        survey.note(now, readings, Figures(list(records), read_at=now))
+        (row,) = workers_object(survey, "")["consumers"]
+        return row
+
+    def test_a_killed_pool_is_silent_with_or_without_its_lease(self):
+        for celery in ("", "celery@host"):
+            survey = Survey()
+            for age_s, readings, state in (
+                (5, {b"q": holding(POOL, 90)}, "busy"),
+                (25, {b"q": holding(POOL, 90)}, "silent"),
+                (3_000, {}, "silent"),
+            ):
+                busy = record("q", "Pool:1", age_s, next_s=6, celery=celery)
+                idle = record("idle", "Pool:1", age_s + 4, next_s=30, celery=celery)
+                row = self.row_at(100 + age_s, readings, busy, idle, survey=survey)
+                self.assertEqual((row["state"], row["seen"], row["reported"]), (state, 100, 100))
+            found = workers_object(survey, "")
+            self.assertEqual((found["busy"], found["silent"]), (0, 1))
+
+    def test_a_pool_that_still_reports_another_queue_is_not_silent(self):
+        records = record("q", "Pool:1", 40, next_s=6), record("idle", "Pool:1", 20, next_s=30)
+        self.assertEqual(self.row_at(100, {b"idle": waiting(POOL)}, *records)["state"], "idle")
+
+    def test_a_restarted_pool_replaces_the_silent_one_of_its_name(self):
+        killed, new = record("q", "Pool:1", 60, next_s=6), record("q", "Pool:1")
+        new.pool.id = "new"
+        for records in ((killed, new), (new, killed)):
+            self.assertEqual(self.row_at(100, {b"q": waiting(POOL)}, *records)["state"], "idle")
+
+    def test_a_pool_that_has_exited_says_so_until_it_is_forgotten(self):
+        survey = Survey()
+        survey.note(100, {b"q": waiting(POOL)})
+        exited = record("q", "Pool:1", 1, next_s=None)
+        self.assertEqual(self.row_at(102, {}, exited, survey=survey)["state"], "exited")
+        survey.note(140, {}, Figures([exited]))
+        self.assertEqual(states(survey), {})
+
+    def test_only_a_wait_or_a_delivery_is_a_contact(self):
+        for reading, seen in (
+            (waiting(POOL), 100),
+            (holding(POOL, 70, 99), 99),
+            (holding(POOL, 70), None),
+        ):
+            survey = Survey()
+            survey.note(100, {b"q": reading})
+            row = self.row_at(103, {}, survey=survey)
+            self.assertEqual((row["state"], row["seen"], row["read"]), ("absent", seen, 100))
 
     def test_large_queues_leave_room_for_small_ones(self):
-        found = workers.shares({b"small": 3, **{b"%d" % n: 100_000 for n in range(99)}})
-        self.assertLessEqual(sum(found.values()), workers.READ_MAX)
+        found = consumersurvey.shares({b"small": 3, **{b"%d" % n: 100_000 for n in range(99)}})
+        self.assertLessEqual(sum(found.values()), consumerreads.READ_MAX)
         self.assertGreaterEqual(min(found.values()), 3)
 
 
@@ -173,24 +223,38 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
     async def test_dashboards_share_a_survey(self):
         with (
             mock.patch.object(Survey, "_read", autospec=True, side_effect=Survey._read) as read,
-            mock.patch.object(workers, "_FRESH_S", 600),
+            mock.patch.object(consumersurvey, "_FRESH_S", 600),
         ):
             await asyncio.gather(*(self.workers(find) for find in ("", "", "a", "b")))
             await self.workers("")
         self.assertEqual(read.call_count, 1)
 
-    async def test_a_queue_that_is_left_out_is_counted_and_can_be_found(self):
-        for name, count, consumer in (("big", 50, "tiny-host"), ("mid", 9, "b"), ("tiny", 3, "c")):
-            await self.client.queue(name).enqueue_many(["x"] * count)
-            await self.client.queue(name).lease(600, count, consumer=consumer)
-        total = (await self.stream.observer.queues())["all_queues"]["leased"]
-        with mock.patch.multiple(workers, QUEUES_MAX=1, READ_MAX=20):
-            found = await self.workers("")
-            self.assertGreaterEqual(found["left_out"]["leased"], 30)
-            self.assertEqual(found["held"] + found["left_out"]["leased"], total)
-            self.assertNotIn("c", [row["name"] for row in found["consumers"]])
-            found = await self.workers("tiny")
-        self.assertEqual([row["name"] for row in found["consumers"]], ["c", "tiny-host"])
+    async def test_bounded_steps_find_the_consumers_that_a_survey_leaves_out(self):
+        leases = {"big": {"a": 45, "b": 5}, "mid": {"a": 9}, "small": {"c": 2}, "tiny": {"d": 1}}
+        for name, counts in leases.items():
+            queue = self.client.queue(f"s/{name}")
+            for consumer, count in counts.items():
+                await queue.enqueue_many(["x"] * count)
+                await queue.lease(600, count, consumer=consumer)
+        for name in "efg":
+            queue = self.client.queue(f"s/{name}\udcff")
+            await self.wait_at(queue.name, queue.lease(600, wait_s=60, consumer=name))
+        limits = {"QUEUES_MAX": 1, "READ_MAX": 10, "QUEUE_READ_MAX": 10}
+        self.enterContext(mock.patch.multiple(consumerreads, **limits))
+        self.enterContext(mock.patch.multiple(consumersurvey, _FRESH_S=0, _PAUSE_MAX_S=0))
+        read = self.enterContext(
+            mock.patch.object(consumerreads, "read_queue", wraps=consumerreads.read_queue)
+        )
+        self.assertTrue((await self.workers("s/"))["is_reading"])
+        for _ in range(50):  # more than a round takes, with the queues of the other tests
+            read.reset_mock()
+            found = await self.workers("s/")
+            self.assertLessEqual(sum(call.args[3] for call in read.call_args_list), 20)
+        self.assertEqual(
+            {row["name"]: (row["held"], row["waits"]) for row in found["consumers"]},
+            {"a": (54, 0), "b": (5, 0), "c": (2, 0), "d": (1, 0)} | dict.fromkeys("efg", (0, 1)),
+        )
+        self.assertFalse(found["is_reading"])
 
     async def search(self, folder, find):
         """Return the responses of a whole search."""

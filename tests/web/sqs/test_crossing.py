@@ -11,7 +11,7 @@ from raftnet.input.messageuuids import id_in_uuid
 from raftnet.web.api.api import Api
 from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
-from raftnet.web.page import queueview, workers
+from raftnet.web.page import consumerreads, consumersurvey, queueview, workers
 from raftnet.wire.envelope import MARK, wrap
 from tests.web.sqs.asking import SqsCase
 
@@ -236,16 +236,16 @@ class DashboardTest(CrossingCase):
 
     async def test_the_workers_view_reads_only_the_bodies_that_it_shows(self):
         await self.send_padded("z" * 500, 300)
-        for _ in range(workers.MESSAGES_SHOWN + 1):
+        for _ in range(consumerreads.MESSAGES_SHOWN + 1):
             await self.send_padded(BODY, 300)
         await self.queue.lease(60, 100, consumer="me")
-        reads, survey = self.watch_reads(), workers.Survey()
+        reads, survey = self.watch_reads(), consumersurvey.Survey()
         survey.note(
-            1, {b"q": await workers._read_queue(self.client, self.node.address, b"q", 100, 1)}
+            1, {b"q": await consumerreads.read_queue(self.client, self.node.address, b"q", 100, 1)}
         )
         (row,) = workers.workers_object(survey, "")["consumers"]
         self.assertEqual(
             [each["text"] for each in row["messages"]],
-            ["z" * 120 + "…"] + [BODY] * (workers.MESSAGES_SHOWN - 1),
+            ["z" * 120 + "…"] + [BODY] * (consumerreads.MESSAGES_SHOWN - 1),
         )
-        self.assertEqual((row["held"], len(reads)), (12, workers.MESSAGES_SHOWN))
+        self.assertEqual((row["held"], len(reads)), (12, consumerreads.MESSAGES_SHOWN))

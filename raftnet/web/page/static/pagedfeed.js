@@ -30,6 +30,11 @@ export class PagedFeed {
     return this.#feed.error;
   }
 
+  // Whether the data belongs to the URL and the page, which may have just changed.
+  get isCurrent() {
+    return this.#feed.isCurrent();
+  }
+
   // The number of pages before the current one.
   get index() {
     return this.#pages.index;

@@ -26,9 +26,9 @@ export const missing = data =>
     h("p", {class: "bound left-out text"}, `${text[0].toUpperCase()}${text.slice(1)}.`),
   );
 
-// The line below a table that leaves out rows.
-export const moreInSearch = omitted =>
-  omitted > 0 && h("p", {class: "more"}, `and ${number(omitted)} more: use the search`);
+// The place of a page's rows in their whole list, for a pager.
+export const pagePosition = ({start, count}, rows) =>
+  `${number(start + 1)} to ${number(start + rows.length)} of ${number(count)}`;
 
 // A table whose rows become cards on a phone. A head with `onclick` sorts it.
 export function table(kind, heads, rows) {

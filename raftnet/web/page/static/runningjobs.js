@@ -2,10 +2,14 @@
 
 import {actOnOne, STOP} from "./actions.js";
 import {h} from "./dom.js";
-import {address, moreInSearch, table} from "./parts.js";
-import {duration, name, visible} from "./text.js";
+import {PagedFeed} from "./pagedfeed.js";
+import {address, errorAlert, pagePosition, table} from "./parts.js";
+import {count, duration, encode, name, number, visible} from "./text.js";
 
-const STATES = {stopping: "stopping", lost: "its message was removed, or its lease has expired"};
+const STATES = {
+  stopping: "stopping",
+  lost: "its message was removed, or its lease has expired",
+};
 const TITLES = ["Job", "Arguments", "Queue", "Pool", "Time", "Progress", "Action"];
 const HEADS = TITLES.map(title => ({title}));
 
@@ -21,24 +25,27 @@ const stopButton = (job, canAct) =>
     "button",
     {
       class: "danger",
-      disabled: !canAct || job.state === "stopping",
+      disabled: !canAct || job.state === "stopping" || job.state === "ended",
       "aria-label": `Stop: job ${job.id}`,
       onclick: () => actOnOne(STOP, job.queue.path, job.id),
     },
     "Stop",
   );
 
+const timeOf = job => (job.state === "ended" ? "ended" : duration(Math.max(1, job.seconds)));
+const keyOf = job => `${job.queue.path}/${job.id}/${job.attempt}/${job.pool}`;
+
 const jobRow = (job, canAct) => ({
-  key: `${job.queue.path}/${job.id}/${job.attempt}`,
+  key: keyOf(job),
   cells: [
-    [jobLink(job), job.state !== "running" && h("p", {class: "about bound"}, STATES[job.state])],
+    [jobLink(job), STATES[job.state] && h("p", {class: "about bound"}, STATES[job.state])],
     [
       job.arguments && h("code", {dir: "ltr"}, job.arguments),
       job.celery && h("p", {class: "about"}, "Celery task id: ", name(visible(job.task_id))),
     ],
     name(job.queue.name),
     [name(job.pool), job.celery && h("p", {class: "about"}, name(visible(job.celery)))],
-    [duration(Math.max(1, job.seconds)), job.attempt > 1 && `, attempt ${job.attempt}`],
+    [timeOf(job), job.attempt > 1 && `, attempt ${job.attempt}`],
     job.progress && h("code", {dir: "auto"}, visible(job.progress)),
     !job.celery && stopButton(job, canAct),
   ],
@@ -46,21 +53,58 @@ const jobRow = (job, canAct) => ({
 
 export const scrollToRunningJobs = () => document.querySelector(".running-jobs")?.scrollIntoView();
 
-export function runningJobs() {
-  let shown = [];
+// Returns the rows on the screen with their newest data, also those of jobs that have ended.
+function inPlace(shown, running) {
+  const newest = new Map(running.map(job => [keyOf(job), job]));
+  return shown.map(job => newest.get(keyOf(job)) ?? {...job, state: "ended"});
+}
 
-  function content(isSearch, canAct) {
-    const heading = h("h2", {}, "Running jobs");
+const unlistedNote = ({unlisted, listed_max: max}) =>
+  unlisted > 0 &&
+  h(
+    "p",
+    {class: "about footnote"},
+    `Not listed: ${count(unlisted, "job")}. A pool reports its oldest ${number(max)} of a queue.`,
+  );
+
+export function runningJobs(redraw) {
+  let find = "";
+  let shown = [];
+  let shownPage = null; // the search and the page number that `shown` belongs to
+  const url = () => `page/running?find=${encode(find)}`;
+  const list = new PagedFeed(url(), redraw, data => !data.running.length);
+
+  // A Stop button must not move under the pointer.
+  function updateShown() {
+    const page = list.isCurrent ? `${list.index}/${find}` : null;
+    const isPointedAt = document.querySelector(".running-jobs tbody:hover");
+    const {running} = list.data;
+    shown = isPointedAt && page && page === shownPage ? inPlace(shown, running) : running;
+    shownPage = page;
+  }
+
+  function content(canAct) {
     const rows = shown.map(job => jobRow(job, canAct));
-    if (rows.length) return [heading, table("running-jobs", HEADS, rows)];
-    return !isSearch && [heading, h("p", {class: "empty"}, "No pool reports a running job.")];
+    if (!rows.length) return h("p", {class: "empty"}, "No pool reports a running job.");
+    return [
+      table("running-jobs", HEADS, rows),
+      list.drawPager(pagePosition(list.data, list.data.running)),
+      unlistedNote(list.data),
+    ];
   }
 
   return {
-    draw({running, more}, isSearch, canAct) {
-      // A Stop button must not move under the pointer.
-      if (!document.querySelector(".running-jobs tbody:hover")) shown = running;
-      return [content(isSearch, canAct), moreInSearch(more)];
+    list,
+    search(text) {
+      find = text;
+      list.ask(url());
+    },
+    draw(canAct) {
+      if (list.error || !list.data) return errorAlert(list.error);
+      updateShown();
+      if (find && !shown.length) return null;
+      const props = {key: "running", class: "running-list"};
+      return h("section", props, h("h2", {}, "Running jobs"), content(canAct));
     },
   };
 }

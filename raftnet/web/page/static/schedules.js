@@ -1,30 +1,11 @@
 // The Schedules view: the schedules of all shards, and a button that enqueues a message now.
 
-import {act} from "./acting.js";
-import {feed} from "./ask.js";
 import {command} from "./command.js";
-import {sure} from "./confirm.js";
 import {h} from "./dom.js";
-import {errorAlert, loading} from "./parts.js";
+import {PagedFeed} from "./pagedfeed.js";
+import {errorAlert, loading, pagePosition} from "./parts.js";
+import {runSchedule} from "./runschedule.js";
 import {count, duration, isUnnameable, name, number, moment as time} from "./text.js";
-
-const exact = text => h("bdi", {class: "exact"}, text);
-
-async function run(each) {
-  const question = {
-    title: "Enqueue this schedule's message now?",
-    text: [
-      ["The message of ", exact(each.name), " goes to ", exact(each.queue.name), ". "],
-      "The next tick does not change.",
-    ],
-    button: "Enqueue",
-    isSafe: true,
-  };
-  if (await sure(question))
-    await act("Run schedule", "POST", `queues/${each.queue.path}/schedules/${each.path}/run`, {
-      done: id => `Enqueued message ${id.trim()}.`,
-    });
-}
 
 // A tick's time, and below it how far away that is.
 function tick(label, seconds, now, late) {
@@ -72,7 +53,7 @@ function row(each, moment, canAct) {
           disabled: !canAct || isOdd,
           title: isOdd && 'Browsers cannot request the names "." and ".."',
           "aria-label": `Enqueue now: ${each.name} of ${each.queue.name}`,
-          onclick: () => run(each),
+          onclick: () => runSchedule(each),
         },
         "Enqueue now",
       ),
@@ -121,26 +102,14 @@ function tools(data, changeQuery) {
     type: "checkbox",
     onchange: event => changeQuery({onlyLate: event.target.checked}),
   });
+  const isPartial = data?.unreachable.length > 0;
   const lateCount = data?.late > 0 && h("b", {class: "error"}, `(${number(data.late)})`);
   return h(
     "div",
     {class: "tools"},
     search,
     h("label", {}, onlyLate, "Only late", lateCount),
-    data && h("span", {class: "total"}, count(data.count, "schedule")),
-  );
-}
-
-function pager({start, limit, count: total}, changeQuery) {
-  if (total <= limit) return null;
-  const button = (label, to) =>
-    h("button", {disabled: to < 0 || to >= total, onclick: () => changeQuery({start: to})}, label);
-  return h(
-    "p",
-    {class: "pager"},
-    button("Previous", start - limit),
-    h("span", {}, `${number(start + 1)} to ${number(Math.min(total, start + limit))}`),
-    button("Next", start + limit),
+    data && h("span", {class: "total"}, count(data.count, "schedule"), isPartial && " or more"),
   );
 }
 
@@ -152,27 +121,26 @@ const noSchedulesYet = program =>
     command(`${program} schedule -q jobs hourly hello --every 1h`),
   );
 
-function url({find, start, onlyLate}) {
-  const parameters = new URLSearchParams({find, start});
+function url({find, onlyLate}) {
+  const parameters = new URLSearchParams({find});
   if (onlyLate) parameters.set("late", "");
   return `page/schedules?${parameters}`;
 }
 
 export function open(_, redraw) {
-  let query = {find: "", onlyLate: false, start: 0};
-  const list = feed(url(query), redraw);
+  let query = {find: "", onlyLate: false};
+  const list = new PagedFeed(url(query), redraw, data => !data.schedules.length);
 
   function changeQuery(changes) {
-    query = {...query, start: 0, ...changes};
+    query = {...query, ...changes};
     list.ask(url(query));
-    redraw();
   }
 
   function content(data, moment, canAct) {
     if (data.count) {
       return [
         table(data.schedules, moment, canAct),
-        pager(data, changeQuery),
+        list.drawPager(pagePosition(data, data.schedules)),
         h("p", {class: "about footnote"}, "Ticks are shown in your browser's time zone."),
       ];
     }
@@ -183,19 +151,21 @@ export function open(_, redraw) {
   return {
     title: "Schedules",
     // A moment does not cover other shards, and a tick becomes late without a log entry.
-    look() {
-      if (!list.isBusy()) list.again();
+    look: () => list.poll(),
+    end: () => list.end(),
+    draw(moment, canAct) {
+      const data = list.error ? null : list.data; // the ticks of an old listing are not current
+      return [
+        h("h1", {}, "Schedules"),
+        h(
+          "section",
+          {"aria-label": "All schedules"},
+          tools(data, changeQuery),
+          data
+            ? [missing(data), content(data, moment, canAct)]
+            : errorAlert(list.error) || loading(),
+        ),
+      ];
     },
-    end: list.end,
-    draw: (moment, canAct) => [
-      h("h1", {}, "Schedules"),
-      h(
-        "section",
-        {"aria-label": "All schedules"},
-        tools(list.data, changeQuery),
-        list.error ? errorAlert(list.error) : !list.data && loading(),
-        list.data && [missing(list.data), content(list.data, moment, canAct)],
-      ),
-    ],
   };
 }

@@ -1,13 +1,13 @@
 // The Tasks view: each task's figures, the running jobs, and a search, for all shards.
 
-import {feed, get} from "./ask.js";
+import {get} from "./ask.js";
 import {command} from "./command.js";
 import {h} from "./dom.js";
 import {errorAlert, loading, missing} from "./parts.js";
 import {runningJobs, scrollToRunningJobs} from "./runningjobs.js";
 import {search} from "./search.js";
 import {taskTable} from "./tasktable.js";
-import {encode, figure} from "./text.js";
+import {figure} from "./text.js";
 
 // Returns the queues that pools serve, followed by the longest other queues.
 async function queuesToSearch() {
@@ -16,9 +16,11 @@ async function queuesToSearch() {
   return [...served.queues, ...others];
 }
 
-function summary({pools, busy, slots}) {
+// If a shard's figures could not be read, a sum is a lower limit, or unknown.
+function summary({pools, busy, slots, is_partial: isPartial}) {
+  const shown = value => (isPartial && !pools ? figure(null) : [figure(value), isPartial && "+"]);
   const entry = (noun, value) =>
-    h("div", {}, h("dt", {}, noun, value !== 1 && "s"), h("dd", {}, figure(value)));
+    h("div", {}, h("dt", {}, noun, value !== 1 && "s"), h("dd", {}, shown(value)));
   return h(
     "dl",
     {class: "figures"},
@@ -40,7 +42,7 @@ const tools = (data, onSearch) =>
       "aria-label": "Search by task, job id, argument or reason",
       oninput: event => onSearch(event.target.value.trim()),
     }),
-    data?.running.length > 0 &&
+    data?.busy > 0 &&
       h("button", {class: "plain", onclick: scrollToRunningJobs}, "Go to the running jobs"),
   );
 
@@ -53,39 +55,41 @@ const noPoolsYet = program =>
   );
 
 export function open(_, redraw) {
-  let find = "";
-  const list = feed("page/tasks?find=", redraw);
   const tasks = taskTable(redraw);
-  const running = runningJobs();
+  const running = runningJobs(redraw);
   const matches = search(redraw, queuesToSearch);
+  const {list} = tasks;
+  const current = () => (list.error ? null : list.data);
 
   function onSearch(text) {
-    find = text;
-    list.ask(`page/tasks?find=${encode(find)}`);
-    matches.ask(find);
+    tasks.search(text);
+    running.search(text);
+    matches.ask(text);
   }
 
   function content(data, moment, canAct) {
     if (!data.queues.length) return !data.missing.length && noPoolsYet(moment.program);
-    return [tasks.draw(data.tasks), running.draw(data, Boolean(find), canAct)];
+    return [tasks.draw(), running.draw(canAct)];
   }
 
   return {
     title: "Tasks",
     // A moment does not cover other shards, so the figures are reloaded even if it shows no change.
     look() {
-      if (!list.isBusy()) list.again();
+      list.poll();
+      running.list.poll();
     },
     end() {
       list.end();
+      running.list.end();
       matches.end();
     },
     draw: (moment, canAct) => [
       h("h1", {}, "Tasks"),
-      list.data && summary(list.data),
-      tools(list.data, onSearch),
+      current() && summary(list.data),
+      tools(current(), onSearch),
       list.error ? errorAlert(list.error) : !list.data && loading(),
-      list.data && [missing(list.data), content(list.data, moment, canAct)],
+      current() && [missing(list.data), content(list.data, moment, canAct)],
       matches.draw(
         "Matching jobs",
         "No job matches in the queues of pools, or in the 100 longest.",

@@ -1,10 +1,10 @@
-// The table of tasks and their figures in the Tasks view. The browser sorts it.
+// The table of tasks and their figures in the Tasks view. The server sorts and pages it.
 
 import {h} from "./dom.js";
-import {address, moreInSearch, table, taskAddress} from "./parts.js";
+import {PagedFeed} from "./pagedfeed.js";
+import {address, pagePosition, table, taskAddress} from "./parts.js";
 import {count, figure, isUnnameable, name, number, precise, visible} from "./text.js";
 
-const ROWS_MAX = 200;
 const SHARED_ROWS = ["(unknown)", "(function)"]; // no message has such a task
 
 function taskLink({queue, task}) {
@@ -27,21 +27,17 @@ const failures = value => (value ? h("b", {class: "error"}, number(value)) : fig
 
 const numberColumn = (title, field, format) => ({
   title,
+  field,
   isNumber: true,
   show: task => format(task[field]),
-  compare: (a, b) => b[field] - a[field],
 });
 
 const COLUMNS = [
-  {
-    title: "Task",
-    show: taskCell,
-    compare: (a, b) => b.failing - a.failing || a.task.localeCompare(b.task),
-  },
+  {title: "Task", field: "task", show: taskCell},
   {
     title: "Queue",
+    field: "queue",
     show: task => h("a", {href: address(task.queue, queueTab(task))}, name(task.queue.name)),
-    compare: (a, b) => a.queue.name.localeCompare(b.queue.name),
   },
   numberColumn("Per minute", "per_minute", figure),
   numberColumn("Running", "running", figure),
@@ -57,31 +53,38 @@ const row = task => ({
 });
 
 export function taskTable(redraw) {
-  let sortedBy = COLUMNS[0];
+  const query = {find: "", order: "task"};
+  const url = () => `page/tasks?${new URLSearchParams(query)}`;
+  const list = new PagedFeed(url(), redraw, data => !data.tasks.length);
 
-  function head(column) {
-    const {title, isNumber} = column;
+  function changeQuery(changes) {
+    Object.assign(query, changes);
+    list.ask(url());
+  }
+
+  function head({title, field, isNumber}) {
     const direction = isNumber ? "descending" : "ascending";
-    const onclick = () => {
-      sortedBy = column;
-      redraw();
-    };
-    return {title, isNumber, sorted: column === sortedBy && direction, onclick};
+    const onclick = () => changeQuery({order: field});
+    return {title, isNumber, sorted: field === query.order && direction, onclick};
   }
 
   return {
-    draw(tasks) {
+    list,
+    search: find => changeQuery({find}),
+    draw() {
+      const {tasks} = list.data;
       if (!tasks.length) return null;
-      const shown = [...tasks].sort(sortedBy.compare).slice(0, ROWS_MAX);
-      return [
-        table("tasks", COLUMNS.map(head), shown.map(row)),
-        moreInSearch(tasks.length - ROWS_MAX),
+      return h(
+        "div",
+        {key: "tasks", class: "task-list"},
+        table("tasks", COLUMNS.map(head), tasks.map(row)),
+        list.drawPager(pagePosition(list.data, tasks)),
         h(
           "p",
           {class: "about footnote"},
           "The numbers count attempts, summed over the pools of the last hour since each started.",
         ),
-      ];
+      );
     },
   };
 }

@@ -1,0 +1,109 @@
+"""The lists of the Workers, Tasks and Schedules views."""
+
+from tests.web.page.pools import publish
+from tests.web.page.tables.rows import Listed, awkward_names
+
+NAMES = awkward_names(105)
+
+
+class Consumers(Listed):
+    """Each consumer has its own queue, so there are more queues than one survey reads."""
+
+    route = "/page/workers"
+    items = ".consumers tbody th bdi"
+
+    def consumer_of(self, name):
+        return name
+
+    def prepare(self):
+        self.expected = NAMES
+        for name in NAMES:
+            queue = self.client.queue(f"{self.subject} {name}")
+            queue.enqueue("x")
+            (message,) = queue.lease(3_600, consumer=self.consumer_of(name))
+            self.test.addCleanup(message.ack)
+        return "workers"
+
+    def reveal(self):
+        self.page.type("#search", self.subject)
+        self.page.sees(f"1 to 100 of {len(NAMES)}")
+
+
+class QueuesOfConsumer(Consumers):
+    items = ".consumers tbody ul .name"
+
+    def consumer_of(self, name):
+        return self.subject
+
+    def prepare(self):
+        address = super().prepare()
+        self.expected = [f"{self.subject} {name}" for name in NAMES]
+        return address
+
+    def reveal(self):
+        self.page.type("#search", self.subject)
+        self.page.click(f"text=and {len(NAMES) - 10} more")
+        self.page.sees(f"1 to 100 of {len(NAMES)}")
+
+
+class TasksByName(Listed):
+    route = "/page/tasks"
+    items = ".tasks tbody th .name"
+
+    def prepare(self):
+        self.expected = NAMES
+        done = {name: 1 + number // 10 for number, name in enumerate(NAMES)}
+        publish(self.test, self.client, self.subject, "pool", done=done)
+        return "tasks"
+
+    def reveal(self):
+        self.page.type("#search", self.subject)
+        self.page.wait(f"document.querySelector('.tasks')?.innerText.includes({self.subject!r})")
+        self.page.sees(f"1 to 100 of {len(NAMES)}")
+
+
+class TasksByDone(TasksByName):
+    """The first page ends among tasks that have the same number."""
+
+    def prepare(self):
+        address = super().prepare()
+        self.expected = sorted(NAMES, key=lambda name: -(NAMES.index(name) // 10))
+        return address
+
+    def reveal(self):
+        super().reveal()
+        self.page.click("text=Done")
+        self.page.wait("document.querySelector('.tasks tbody .name').innerText.startsWith('0100')")
+
+
+class RunningJobs(Listed):
+    route = "/page/running"
+    items = ".running-jobs tbody th .name"
+    next_button = ".running-list .pager button:last-child"
+    previous_button = ".running-list .pager button:first-child"
+
+    def prepare(self):
+        self.expected = NAMES
+        running = [(999 - number, name, 999 - number) for number, name in enumerate(NAMES)]
+        publish(self.test, self.client, self.subject, "pool", running=running)
+        return "tasks"
+
+    def reveal(self):
+        self.page.type("#search", self.subject)
+        self.page.sees(f"1 to 100 of {len(NAMES)}")
+
+
+class Schedules(Listed):
+    route = "/page/schedules"
+    items = ".schedules tbody th .name"
+
+    def prepare(self):
+        self.expected = NAMES
+        for name in NAMES:
+            self.queue.schedule(name, "x", cron="0 0 29 2 *")
+            self.test.addCleanup(self.queue.unschedule, name)
+        return "schedules"
+
+    def reveal(self):
+        self.page.type("#search", self.subject)
+        self.page.sees(f"{len(NAMES)} schedules")
