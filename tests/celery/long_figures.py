@@ -344,6 +344,17 @@ class Views(FiguresCase, BrowserShopCase):
         self.shows(".job", f"Celery task id: {late.id}")
         self.check_without_stop("celery-job")
 
+        page.go(f"{self.whole.url}#/tasks/celery/charge")
+        self.shows(".task-failures", r"failing: 10 of its last 10 attempts[^]*KeyError")
+        self.check_layout("celery-failing")
+        page.go(f"{self.whole.url}#/queues/celery/jobs/1")  # it was acknowledged when it started
+        self.shows(".job", "Celery keeps the outcomes of its tasks in its result backend")
+        late_note.apply_async(["Müller"], {"gate": "Москва"}, countdown=3_600)
+        page.go(f"{self.whole.url}#/tasks")
+        page.type("#search", "'müller', gate='москва")
+        self.shows(".matches", r"late_note scheduled in celery\s+late_note\('Müller', gate=")
+        self.check_layout("celery-search")
+
         page.go(f"{self.whole.url}#/tasks/celery/late_note")
         self.shows("main", r"has not acknowledged[^]*Prefetched or running\s+#2")
         self.assertNotIn("--history", page.text)

@@ -33,6 +33,12 @@ class InspectTest(HistoryCase):
                 _, out, _ = self.inspect("--state", state, "--find", text, "--json")
                 self.assertEqual([each["text"] for each in json.loads(out)], [message], text)
 
+    def test_a_cancelled_job_has_not_failed(self):
+        job = self.client.queue("shop").submit("x")
+        job.cancel()
+        _, _, err = self.inspect("--id", str(job.id))
+        self.assertIn(f"job {job.id} of queue 'shop' was cancelled\n", err)
+
     def test_an_id_shows_the_steps(self):
         steps = [Step("gather", "mails", "done", NOW_MS / 1000, 1.5, 2)]
         append(self.client, [record(7, steps=steps, steps_omitted=3)])

@@ -51,6 +51,8 @@ from raftnet.errors import (
     RaftnetError,
     RefusedError,
 )
+from raftnet.report.finishedjobs import STATUS_TEXTS
+from raftnet.report.jobtexts import shown_state
 from raftnet.report.jsonforms import inspected_object, printable
 from raftnet.report.messagesearch import MessageSearch
 from raftnet.wire.listings import Listed
@@ -62,7 +64,6 @@ _SHOWN_MAX = MachineConfig().shown_count_max
 _DEAD = "dead"
 _ALL = "all"
 _DEAD_SHOWN = 10  # the most dead letters that a search among a queue's messages also shows
-_ENDED = {"done": "is done", "failed": "has failed"}  # the phrase for each final state of a job
 _OPTIONS = (
     argument(
         "--state",
@@ -470,11 +471,12 @@ class Listing:
             )
             return
         job = self._read_details(message=None, queue=arguments.queue)
-        if job and job.outcome.state in _ENDED:
+        if job and job.outcome.state in ("done", "failed"):
             self._has_shown_dead_letter_or_result = True
-            text = f"job {arguments.id} of queue {arguments.queue!r} {_ENDED[job.outcome.state]}"
+            ending = shown_state(job.outcome)
+            text = f"job {arguments.id} of queue {arguments.queue!r} {STATUS_TEXTS[ending]}"
             result = excerpt(printable(job.outcome.data), 1000)  # at most 1000 characters
-            if result:
+            if result and ending != "cancelled":
                 text += f": {result}"
             output.say(text)
         else:

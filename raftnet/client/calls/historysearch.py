@@ -38,8 +38,8 @@ _CURSOR = re.compile(r"finished\.([0-9]{1,14})\.([0-9]{1,7})")
 class Query(NamedTuple):
     """The conditions that a record must meet. An empty field is no condition.
 
-    `id` is a job's id. `find` is a text to look for in the record's message, task and reason, by the
-    rule of values/searchtext.py. `call_of` returns the call that the caller shows for a record.
+    `id` is a job's id. `find` is a text to look for in the record's message, task and reason, by
+    the rule of values/searchtext.py. `call_of` returns the call that is shown for a record.
     """
 
     id: int = 0

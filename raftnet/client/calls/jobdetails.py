@@ -20,14 +20,20 @@ from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftnet.client.calls import keys, messages, stepreader
 from raftnet.client.calls.steps import Steps
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.results import JobOutcome, JobProgress
 from raftnet.client.values.storedsteps import Entries
-from raftnet.client.values.timelines import FAILING_MAX, UNREADABLE, excerpt, timeline
+from raftnet.client.values.timelines import (
+    CANCELLED_REASON,
+    FAILING_MAX,
+    UNREADABLE,
+    excerpt,
+    timeline,
+)
 from raftnet.client.values.unstarted import Unstarted
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.input.jsonbounds import parse_json
@@ -48,6 +54,16 @@ _PARENT = re.compile("(.+)" + reservedkeys.STEPS.folder + "([0-9]{1,20})/[0-9.]+
 _HELD = re.compile(reservedkeys.HELD.pattern)
 
 
+class Extent(NamedTuple):
+    """How much to list of a large workflow."""
+
+    steps: int = STEPS_MAX  # the newest ones; older steps are listed only while they wait
+    more_children: int = 0  # of each gather, beyond the usual numbers
+
+
+_USUAL = Extent()
+
+
 @dataclass
 class Details:
     """The stored facts about a job beside its message. `steps` are the rows of a timeline, of which
@@ -64,7 +80,11 @@ class Details:
 
 
 def details(
-    job: JobKeys, message: Listed | None, now: float, local: str | None = None
+    job: JobKeys,
+    message: Listed | None,
+    now: float,
+    local: str | None = None,
+    extent: Extent = _USUAL,
 ) -> Steps[Details]:
     """Read the details of a job. `message` is its message with the whole body, or None if that no
     longer exists."""
@@ -80,7 +100,7 @@ def details(
             job_details.outcome = JobOutcome.of(outcome_item.value)
         reports = yield from progress_of([job], local)
         job_details.progress = reports.get(job)
-        yield from _read_steps(job, job_details, now, local)
+        yield from _read_steps(job, job_details, now, local, extent)
         if message is not None and message.waiting:
             # If a worker gave the job back because it could not start it, read that worker's error.
             job_details.unstarted = yield from unstarted_of(job, local)
@@ -109,7 +129,9 @@ def _read_parent_and_held(message: Listed, result: Details, local: str | None) -
         result.is_held = bool(held_item)
 
 
-def _read_steps(job: JobKeys, result: Details, now: float, local: str | None) -> Steps[None]:
+def _read_steps(
+    job: JobKeys, result: Details, now: float, local: str | None, extent: Extent
+) -> Steps[None]:
     """Put the job's timeline into the result, with the children of its open gathers. Errors are
     noted in `result.gaps`."""
     steps_item = yield keys.get(job.steps, local)
@@ -118,14 +140,14 @@ def _read_steps(job: JobKeys, result: Details, now: float, local: str | None) ->
     try:
         stored = yield from stepreader.read_steps(job, steps_item, local)
         entries = stored.entries()
-        rows = timeline(entries, now)
-        # Keep the newest STEPS_MAX rows, and at most as many older ones that are still waiting.
+        rows = timeline(entries, now, FAILING_MAX + extent.more_children)
+        # Keep the newest rows, and at most as many older ones that are still waiting.
         kept_rows = [
             row
             for index, row in enumerate(rows.values())
-            if row["state"] == "waiting" or index >= len(rows) - STEPS_MAX
+            if row["state"] == "waiting" or index >= len(rows) - extent.steps
         ]
-        result.steps = kept_rows[-2 * STEPS_MAX :]
+        result.steps = kept_rows[-2 * extent.steps :]
         result.omitted = len(rows) - len(result.steps)
 
         # A gather's entry has "ids" only while its children are enqueued and it has no results.
@@ -136,7 +158,7 @@ def _read_steps(job: JobKeys, result: Details, now: float, local: str | None) ->
         ]
         for key in open_gathers[-_GATHERS_MAX:]:
             row = rows[key]  # the same dict as in `result.steps`
-            row |= yield from _read_children(job, entries[key], result.gaps, local)
+            row |= yield from _read_children(job, entries[key], result.gaps, local, extent)
             # A gather that raises ChildError stores its duration but no results, so it still looks
             # open. Recognize it by that duration, and by all its children having ended.
             if row["seconds"] is not None and row["counts"].keys() <= _ENDED_STATES:
@@ -226,9 +248,9 @@ def _read_keys(names: Iterable[str], local: str | None) -> Steps[dict[bytes, byt
 
 
 def _read_children(
-    parent: JobKeys, entry: Entries, gaps: list[str], local: str | None
+    parent: JobKeys, entry: Entries, gaps: list[str], local: str | None, extent: Extent
 ) -> Steps[dict[str, Any]]:
-    """Return the fields `counts` and `children` for the row of an open gather.
+    """Return the fields `counts`, `cancelled` and `children` for the row of an open gather.
 
     `counts` has the number of children in each state. `children` lists the failing ones, and a few
     that are pending. `entry` is the gather's stored entry, and `gaps` gets a line if some children
@@ -249,10 +271,10 @@ def _read_children(
     failing = []  # (child, state, reason)
     others = []
     for child, (state, data) in outcomes.items():
-        if state == "pending" and child in listed:
-            message = listed[child]
+        if state == "pending":
+            message = listed.get(child)
             reason = ""
-            if not message.waiting:
+            if message and not message.waiting:
                 # The reason of its last failure, or "". That does not depend on `now_ms`.
                 reason = JobProgress.of(message, now_ms=0).reason
             if reason:
@@ -265,10 +287,12 @@ def _read_children(
         counts[state] += 1
 
     rows = []
-    for child, state, reason in failing[:FAILING_MAX] + others[:_PENDING_MAX]:
+    more = extent.more_children
+    for child, state, reason in failing[: FAILING_MAX + more] + others[: _PENDING_MAX + more]:
         fields = {"task": excerpt(tasks[child]), "state": state, "reason": excerpt(reason)}
         rows.append(child._asdict() | fields)
-    return {"counts": counts, "children": rows}
+    cancelled = sum((state, reason) == ("failed", CANCELLED_REASON) for _, state, reason in failing)
+    return {"counts": counts, "cancelled": cancelled, "children": rows}
 
 
 def _expand_runs(runs: Iterable[tuple[object, int]]) -> Iterator[str]:

@@ -14,6 +14,7 @@ from raftnet.client.values.storedsteps import Entries
 
 UNREADABLE = (ValueError, LookupError, TypeError, AttributeError, ArithmeticError, RecursionError)
 FAILING_MAX = 20  # the most failed children that are listed for one gather
+CANCELLED_REASON = "cancelled"  # a job that is cancelled or stopped fails with this reason
 _KINDS = ("step", "sleep", "receive", "gather")
 _TEXT_MAX = 200
 _TIME_MAX_S = 1e11
@@ -28,12 +29,15 @@ def excerpt(text: str, length: int = _TEXT_MAX) -> str:
     return start
 
 
-def timeline(entries: Entries, now: float) -> dict[str, dict[str, Any]]:
+def timeline(
+    entries: Entries, now: float, failing_max: int = FAILING_MAX
+) -> dict[str, dict[str, Any]]:
     """Return a row for each step and wait of a workflow, by the key of its entry.
 
     Each row has `kind`, `name`, `started`, `seconds`, and a `state` of "done", "waiting" or "timed
     out". The rows are in the order in which they began. Workers of 0.1.0 store no times, and the
-    rows then keep the order of the entries. `now` is the Unix time.
+    rows then keep the order of the entries. `now` is the Unix time. A finished gather lists up to
+    `failing_max` failed children.
 
     Raises one of UNREADABLE if an entry is damaged.
     """
@@ -41,14 +45,14 @@ def timeline(entries: Entries, now: float) -> dict[str, dict[str, Any]]:
     for key in entries:
         kind, _, _ = key.partition(" ")
         if kind in _KINDS:
-            rows[key] = _row(key, entries, now)
+            rows[key] = _row(key, entries, now, failing_max)
     if not all(row["started"] for row in rows.values()):
         return rows
     keys_by_start = sorted(rows, key=lambda key: rows[key]["started"])
     return {key: rows[key] for key in keys_by_start}
 
 
-def _row(key: str, entries: Entries, now: float) -> dict[str, Any]:
+def _row(key: str, entries: Entries, now: float, failing_max: int) -> dict[str, Any]:
     """Return the timeline's row for the entry `key`, with the further fields of its kind."""
     kind, _, name = key.partition(" ")
     entry = entries[key]
@@ -77,15 +81,16 @@ def _row(key: str, entries: Entries, now: float) -> dict[str, Any]:
             row["state"] = "waiting"
         row["until"] = _time(entry.get("until"))
         if kind == "gather":
-            row |= _gather_fields(entry)
+            row |= _gather_fields(entry, failing_max)
     return row
 
 
-def _gather_fields(entry: dict[str, Any]) -> dict[str, Any]:
+def _gather_fields(entry: dict[str, Any], failing_max: int) -> dict[str, Any]:
     """Return a gather's fields for the timeline: the `count` of its child jobs.
 
     If the gather is done, also return that `state`, the `counts` of done and failed jobs, and as
-    `children` the reasons of the first FAILING_MAX failed ones.
+    `children` the reasons of the first `failing_max` failed ones. `cancelled` says how many of the
+    failed jobs were cancelled.
     """
     count = sum(int(job_count) for _task, job_count in entry["tasks"])
     if "results" not in entry:  # the gather has not finished
@@ -96,9 +101,10 @@ def _gather_fields(entry: dict[str, Any]) -> dict[str, Any]:
         "count": count,
         "state": "done",
         "counts": {"done": count - len(failed), "failed": len(failed)},
+        "cancelled": sum(reason == CANCELLED_REASON for _state, reason in failed),
         "children": [
             {"state": "failed", "reason": excerpt(reason or state)}
-            for state, reason in failed[:FAILING_MAX]
+            for state, reason in failed[:failing_max]
         ],
     }
 

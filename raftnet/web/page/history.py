@@ -66,7 +66,10 @@ async def find_by_id(call: Call, job_id: int) -> Found:
 
 def record_row(record: Record) -> Object:
     """Return the row that shows a finished job."""
-    return record_object(record) | {"call": record_call(record)}
+    row = record_object(record) | {"call": record_call(record)}
+    if record.outcome == "cancelled":  # its reason would only repeat that, as a failure
+        row["reason"] = ""
+    return row
 
 
 ROUTES = (

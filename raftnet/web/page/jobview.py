@@ -8,29 +8,32 @@ JSON of the view, whose list `missing` tells the user what could not be read.
 import asyncio
 import time
 
-from raftnet.client.calls.jobdetails import Details, details
+from raftnet.client.calls.historysearch import Period
+from raftnet.client.calls.jobdetails import STEPS_MAX, Details, Extent, details
 from raftnet.client.running import perform
-from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.timelines import excerpt
 from raftnet.errors import RaftnetError
 from raftnet.report.finishedjobs import STATUS_TEXTS, period_text, step_rows
-from raftnet.report.jobtexts import status_text, step_text
+from raftnet.report.jobtexts import shown_state, status_text, step_text
 from raftnet.report.jsonforms import Object, printable
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
 from raftnet.web.api.envelopes import without_envelope
 from raftnet.web.api.parameters import read_id
+from raftnet.web.api.routes import Parameter
 from raftnet.web.http.messages import Problem, Response
 from raftnet.web.page.history import find_by_id, record_row
+from raftnet.web.page.jobsteps import link_on_shard, stored_step_rows
 from raftnet.web.page.messagefacts import facts_of, version_of
 from raftnet.web.page.messagelist import Clock, message_object, tab_of
-from raftnet.web.page.queues import link_to
 from raftnet.web.page.queueview import dead_queue
-from raftnet.web.page.routing import page_route
+from raftnet.web.page.routing import number_up_to, page_route
+from raftnet.web.page.tasks import figures_of_shard
 from raftnet.wire.reservedkeys import JobKeys
 
 _LIMIT_S = 10.0
 _HISTORY_LIMIT_S = 5.0
+_MORE_MAX = 10**9
 _RESULT_SHOWN = 10_000  # characters
 
 
@@ -62,56 +65,45 @@ async def _job(call: Call, id: int) -> Object:
     now = time.time()
     # Read what the job's keys store: its result, its progress and its steps. `perform` passes the
     # client's state to the function, which this read does not need.
+    keys = JobKeys(call.queue.name, id)
+    extent = Extent(STEPS_MAX + call.given.get("steps", 0), call.given.get("children", 0))
     stored: Details = await perform(
-        call.client, lambda _: details(JobKeys(call.queue.name, id), message, now)
+        call.client, lambda _: details(keys, message, now, extent=extent)
     )
 
     if message is None:
-        state = stored.outcome.state
+        state = shown_state(stored.outcome)
     elif message.origin:  # only a dead letter has a queue of origin
         state = "dead"
     else:
         state = tab_of(message)  # such as "ready" or "running"
+    result = ""
+    if state != "cancelled":
+        result = excerpt(printable(stored.outcome.data), _RESULT_SHOWN)
+    is_alive = message is not None and state != "dead"
     job: Object = {
-        "queue": _link(call, call.queue.name),
-        "stored_in": _link(call, queue.name),
+        "queue": link_on_shard(call, call.queue.name),
+        "stored_in": link_on_shard(call, queue.name),
         "now": now,
         # An envelope holds the attributes that SQS stores before the body.
         "message": message and message_object(without_envelope(message), Clock(now_ms)),
         "state": state,
         "status": status_text(message, now_ms, stored, now),
-        "result": excerpt(printable(stored.outcome.data), _RESULT_SHOWN),
+        "result": result,
         "progress": stored.progress,
         "parent": None,
         "omitted": stored.omitted,  # the number of finished steps that are not listed
         "missing": stored.gaps,
-        "steps": [_step_row(call, step, now) for step in stored.steps],
+        "steps": await stored_step_rows(call, keys, stored.steps, now, is_alive),
     }
     if message:
         (facts,) = await facts_of(call, queue, [message])
         job["message"] |= facts | {"held": stored.is_held, "version": version_of(message)}
     if stored.parent:
-        job["parent"] = {"queue": _link(call, stored.parent.queue), "id": stored.parent.id}
+        job["parent"] = {"queue": link_on_shard(call, stored.parent.queue), "id": stored.parent.id}
     if message is None:
         await _add_record(call, id, job)
     return job
-
-
-def _link(call: Call, queue: str) -> Object:
-    """Return a link to a queue, with the shard that has the queue."""
-    return link_to(to_bytes(queue)) | {"shard": call.client.shard_of(queue)}
-
-
-def _step_row(call: Call, step: Object, now: float) -> Object:
-    """Return a workflow's step, with a text about its result or its wait, and with links to the
-    queues of its children."""
-    text = step_text(step, now)
-    children = []
-    for child in step.get("children", ()):
-        if "id" in child:  # a finished step no longer stores its children's ids and queues
-            child = child | {"queue": _link(call, child["queue"])}
-        children.append(child)
-    return step | {"text": text, "children": children}
 
 
 async def _add_record(call: Call, id: int, job: Object) -> None:
@@ -129,13 +121,12 @@ async def _add_record(call: Call, id: int, job: Object) -> None:
         return
     if not found.matches:
         if is_unknown:
-            period = period_text(found.period, job["now"])
-            job["missing"].append(f"it has no record either; the queue's history {period}")
+            job["missing"].append(await _why_no_record(call, found.period, job["now"]))
         return
 
     record = found.matches[0].record
-    if record.outcome == "failed" and job["state"] == "done":
-        return  # the job has succeeded in a later retry, which has no record yet
+    if record.outcome == "failed" and job["state"] in ("done", "cancelled"):
+        return  # the job was redriven, and has no record of its later end
     job["record"] = record_row(record)
     job["steps"] = [
         step | {"text": step_text(step, job["now"]), "children": []} for step in step_rows(record)
@@ -146,4 +137,19 @@ async def _add_record(call: Call, id: int, job: Object) -> None:
         job["status"] = STATUS_TEXTS.get(record.outcome, "has ended")
 
 
-ROUTES = (page_route("/page/queues/{queue}/jobs/{id}", get_job),)
+async def _why_no_record(call: Call, period: Period | None, now: float) -> str:
+    if period is None:
+        figures = await figures_of_shard(call, call.shard)
+        if call.queue.name in figures.celery_queues():
+            return "Celery keeps the outcomes of its tasks in its result backend"
+    return f"it has no record either; the queue's history {period_text(period, now)}"
+
+
+ROUTES = (
+    page_route(
+        "/page/queues/{queue}/jobs/{id}",
+        get_job,
+        Parameter("steps", number_up_to(_MORE_MAX), "number of further steps to list"),
+        Parameter("children", number_up_to(_MORE_MAX), "number of further children of each step"),
+    ),
+)

@@ -28,6 +28,7 @@ from raftnet.web.page import (
     queueview,
     schedules,
     tasks,
+    taskview,
     workers,
 )
 from raftnet.web.page.plots import Period
@@ -169,6 +170,7 @@ ROUTES = (
     *history.ROUTES,
     *groups.ROUTES,
     *tasks.ROUTES,
+    *taskview.ROUTES,
     *workers.ROUTES,
     *schedules.ROUTES,
     page_route("/page/queues/{queue}/plot", plot_queue, _SPAN),

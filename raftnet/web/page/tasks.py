@@ -45,7 +45,7 @@ type _Attempt = tuple[str, int, int, str]  # queue, job id, attempt number and p
 _STARTS: WeakKeyDictionary[Stream, dict[_Attempt, float]] = WeakKeyDictionary()
 
 
-async def _figures(call: Call, shard: int) -> Figures:
+async def figures_of_shard(call: Call, shard: int) -> Figures:
     """Return the figures that the worker pools of a shard publish. Shard 0 means an unsharded
     cluster. If no leader answers, the result has only a gap that says so."""
     try:
@@ -67,7 +67,7 @@ async def _figures(call: Call, shard: int) -> Figures:
 async def _all_figures(call: Call) -> tuple[Figures, dict[str, Object]]:
     """Return the figures of all shards, and the link to each of their queues."""
     shards = await shards_in_use(call)
-    figures_of_shards = await asyncio.gather(*(_figures(call, shard) for shard in shards))
+    figures_of_shards = await asyncio.gather(*(figures_of_shard(call, shard) for shard in shards))
     figures = Figures()
     links: dict[str, Object] = {}
     for shard, shard_figures in zip(shards, figures_of_shards, strict=True):
@@ -98,7 +98,8 @@ async def get_tasks(call: Call) -> Response:
     """Return a page of the tasks, the sums of all pools, and the reasons why the figures may be
     incomplete."""
     figures, links = await _all_figures(call)
-    key = partial(_task_key, call.given.get("order", "task"))
+    order = call.given.get("order", "task")
+    key = partial(_task_key, order)
     page, position = page_of(_found(call, _task_rows(figures)), key, call.given.get("after", ""))
     pools = [pool for pool in figures.pools() if pool.state == "running"]
     return answers.document(
@@ -106,6 +107,8 @@ async def get_tasks(call: Call) -> Response:
         | {
             "tasks": [row | {"queue": links[row["queue"]]} for row in page],
             "queues": list(links.values()),
+            "order": order,
+            "shards": await shards_in_use(call),
             "pools": len(pools),
             "busy": sum(pool.busy for pool in pools),
             "slots": sum(pool.processes * pool.concurrency for pool in pools),  # jobs at once

@@ -1,14 +1,13 @@
 // The forms that send a workflow the events that it waits for.
 
 import {act} from "./acting.js";
+import {get} from "./ask.js";
 import {h} from "./dom.js";
+import {say} from "./notices.js";
 import {encode, isUnnameable, name, visible} from "./text.js";
 
+const CONFLICT = 409;
 const NAME_MAX = 200; // characters; the server shortens a longer name of a step
-
-// A wait has no duration until it ends, or until its branch is cancelled.
-const isAwaited = step =>
-  step.kind === "receive" && step.state === "waiting" && step.seconds === null;
 
 function jsonProblem(text) {
   try {
@@ -18,6 +17,14 @@ function jsonProblem(text) {
     const advice = 'Write it as in "yes", 20 or {"amount": 20}.';
     return `The value is not valid JSON (${visible(error.message)}). ${advice}`;
   }
+}
+
+// The refusal has several possible causes, which only the job itself can tell apart.
+async function explainRefusal(path, id, event) {
+  const job = await get(`page/queues/${path}/jobs/${id}`).catch(() => null);
+  const hasEnded = job && (!job.message || job.state === "dead");
+  const cause = hasEnded ? visible(job.status) : "already has it, or has stopped waiting for it";
+  say(`The event "${visible(event)}" was not sent: job ${id} ${cause}.`, true);
 }
 
 // Returns a function that draws the forms of a job. `reload` reads the job again.
@@ -38,9 +45,11 @@ export function eventForms(path, id, redraw, reload) {
       {
         body,
         done: () => `Sent the event "${visible(event)}" to job ${id}.`,
+        refused: ({status}) => status === CONFLICT,
       },
     );
     if (response?.ok) form.reset();
+    if (response?.status === CONFLICT) await explainRefusal(path, id, event);
     reload();
   }
 
@@ -78,8 +87,7 @@ export function eventForms(path, id, redraw, reload) {
   }
 
   return (job, canAct) => {
-    if (!job.message || job.state === "dead") return null;
-    const awaited = job.steps.filter(isAwaited);
+    const awaited = job.steps.filter(step => step.takes_event);
     if (!awaited.length) return null;
     return h(
       "section",

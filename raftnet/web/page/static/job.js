@@ -6,59 +6,14 @@ import {h} from "./dom.js";
 import {eventForms} from "./event.js";
 import {expand, row} from "./message.js";
 import {lastChoice} from "./messagefilter.js";
-import {address, errorAlert, loading, missing, table} from "./parts.js";
+import {address, errorAlert, loading, missing} from "./parts.js";
 import {recordFacts} from "./record.js";
-import {count, name, precise, readable, moment as time, visible} from "./text.js";
+import {jobLink, stepsSection} from "./steps.js";
+import {name, readable, visible} from "./text.js";
 
 const REST = 10; // the pause after a request, as a multiple of its duration
 const REST_MAX_MS = 10000;
-const FAILURES = ["failed", "timed out"]; // states of steps
-const HEADS = ["Step", "State", "Started", "Took", "Timeline"].map(title => ({title}));
-
-const link = ({queue, id, task}) =>
-  h("a", {href: address(queue, `jobs/${id}`)}, `#${id} `, name(task ?? `in ${queue.name}`));
-
-const child = each =>
-  h(
-    "li",
-    {},
-    each.id && [link(each), " "],
-    h("span", {class: each.state === "pending" ? null : "error"}, each.state),
-    each.reason && [": ", h("bdi", {}, visible(each.reason))],
-  );
-
-// A step that has not ended lasts until `now`.
-function timeline(steps, now) {
-  const took = ({started, seconds}) => seconds ?? (started && Math.max(0, now - started));
-  const timed = steps.filter(each => each.started);
-  const first = Math.min(...timed.map(each => each.started));
-  const whole = Math.max(0.001, ...timed.map(each => each.started + took(each) - first));
-  const bar = each =>
-    h(
-      "svg",
-      {viewBox: "0 0 101 1", preserveAspectRatio: "none", "aria-hidden": "true"},
-      h("rect", {
-        x: (100 * (each.started - first)) / whole,
-        width: 1 + (100 * took(each)) / whole,
-        height: 1,
-      }),
-    );
-  const rows = steps.map(each => ({
-    class: each.state === "done" ? null : "open",
-    cells: [
-      [
-        [`${each.kind} `, h("b", {}, name(visible(each.name)))],
-        each.text && h("p", {class: "about", dir: "auto"}, visible(each.text)),
-        each.children.length > 0 && h("ul", {class: "children"}, each.children.map(child)),
-      ],
-      h("span", {class: FAILURES.includes(each.state) ? "error" : null}, each.state),
-      each.started && time(each.started),
-      precise(took(each)),
-      each.started && bar(each),
-    ],
-  }));
-  return table("timeline", HEADS, rows);
-}
+const MORE = {steps: 500, children: 100}; // for each click
 
 function labelledValue(title, text) {
   if (!text) return null;
@@ -71,12 +26,6 @@ function result(job) {
   return labelledValue("Reason", job.result);
 }
 
-const stepsSection = job => [
-  h("h2", {}, "Steps"),
-  job.omitted > 0 && h("p", {class: "about"}, `Not shown: ${count(job.omitted, "earlier step")}.`),
-  timeline(job.steps, job.record?.ended ?? job.now),
-];
-
 class JobView {
   #path;
   #id;
@@ -84,6 +33,7 @@ class JobView {
   #feed;
   #drawEventForms;
   #expanded = {}; // the expanded parts of the job's message
+  #more = {steps: 0, children: 0}; // beyond those that the server lists by itself
   #loadedAt = performance.now(); // the start of the latest request
   #restUntil = 0;
 
@@ -93,8 +43,7 @@ class JobView {
     this.#path = path;
     this.#id = id;
     this.#redraw = redraw;
-    const url = `page/queues/${path}/jobs/${encodeURIComponent(id ?? "")}`;
-    this.#feed = feed(url, () => this.#onResponse());
+    this.#feed = feed(this.#url(), () => this.#onResponse());
     this.#drawEventForms = eventForms(path, id, redraw, () => this.#reload());
   }
 
@@ -120,6 +69,17 @@ class JobView {
     ];
   }
 
+  #url() {
+    const id = encodeURIComponent(this.#id ?? "");
+    return `page/queues/${this.#path}/jobs/${id}?${new URLSearchParams(this.#more)}`;
+  }
+
+  #showMore(kind) {
+    this.#more[kind] += MORE[kind];
+    this.#loadedAt = performance.now();
+    this.#feed.ask(this.#url());
+  }
+
   #reload() {
     this.#loadedAt = performance.now();
     this.#feed.again();
@@ -136,14 +96,14 @@ class JobView {
       "div",
       {class: "job list"},
       h("p", {class: "status text"}, `This job ${visible(job.status)}.`),
-      job.parent && h("p", {class: "parent"}, "Parent: ", link(job.parent)),
+      job.parent && h("p", {class: "parent"}, "Parent: ", jobLink(job.parent)),
       labelledValue("Celery task id", job.message?.task_id),
       labelledValue("Progress", job.progress),
       job.message ? this.#drawMessage(job, canAct) : result(job),
       job.record && recordFacts(job.record),
       missing(job),
       this.#drawEventForms(job, canAct),
-      job.steps.length > 0 && stepsSection(job),
+      job.steps.length > 0 && stepsSection(job, kind => this.#showMore(kind)),
     );
   }
 

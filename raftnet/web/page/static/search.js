@@ -1,16 +1,19 @@
 // One search for jobs in all states, among dead letters and finished jobs, and by id.
 
 import {h} from "./dom.js";
-import {FINISHED, Run, STATES} from "./finder.js";
+import {FINISHED, QUEUES, Run, STATES} from "./finder.js";
+import {PENDING} from "./firstrow.js";
 import {address, idMatch} from "./parts.js";
-import {name, number, moment as time, visible} from "./text.js";
+import {clock, name, number, moment as time, visible} from "./text.js";
 
 const EACH = 5; // matches in one state of one queue
-const MORE = 50; // further finished jobs of each queue, for each click
+const MORE = 50; // further matches of each, for each click
 const NAMED_MAX = 3; // queues in a note about histories
 const TYPING_MS = 300;
 const TEXT_MAX = 300; // characters
 const COLOURS = {retrying: "bound", dead: "error", failed: "error"}; // classes, by state
+
+const jobAddress = ({queue, id}) => address(queue, `jobs/${id}`);
 
 // Draws the jobs that a Run has found. `find` is the text that it has searched for.
 export function jobList(jobs, find = "") {
@@ -18,7 +21,7 @@ export function jobList(jobs, find = "") {
     h(
       "li",
       {key: `${queue.path}/${id}`},
-      h("a", {href: address(queue, `jobs/${id}`)}, `#${id}`, task && [" ", name(visible(task))]),
+      h("a", {href: jobAddress({queue, id})}, `#${id}`, task && [" ", name(visible(task))]),
       [" ", h("b", {class: COLOURS[state]}, state), " in ", name(queue.name)],
       ended && `, ended ${time(ended)}`,
       String(id) === find && idMatch(),
@@ -50,34 +53,52 @@ export function historyNotes({periods}) {
   ];
 }
 
-// `queues` is an async function that returns the queues to search.
+// `queues(run)` is an async function that returns the queues to search.
 export function search(redraw, queues) {
   let run = new Run({}, redraw);
 
-  function ask(find, skipped) {
-    if (find === run.find && skipped === run.skipped) return;
+  function restart(find, skipped, delayMs) {
     run.isStopped = true;
     const next = new Run({find, skipped, limit: EACH}, redraw);
-    if (find) setTimeout(() => next.start(queues), TYPING_MS);
+    if (find) setTimeout(() => next.start(queues), delayMs);
     run = next;
+    redraw();
+  }
+
+  function ask(find, skipped) {
+    if (find !== run.find || skipped !== run.skipped) restart(find, skipped, TYPING_MS);
   }
 
   function note(nothing) {
     if (!run.isDone) return "Looking …";
-    if (run.hasMore(STATES))
-      return `Up to ${EACH} are shown for each state. The queue's tabs have all matches.`;
-    if (!run.jobs.size && !run.error) return nothing;
-    return "";
+    if (run.hasMore([QUEUES])) return "Not all queues have been searched yet.";
+    return !run.jobs.size && !run.error && nothing;
   }
 
-  function showMoreFinished() {
-    run.limit = MORE;
-    run.more([FINISHED]);
+  function moreButton(label, states) {
+    const onclick = () => {
+      run.limit = states.includes(QUEUES) ? EACH : MORE;
+      run.more(states);
+    };
+    return run.hasMore(states) && h("button", {key: label, onclick}, label);
+  }
+
+  // A search may read whole queues, so only the user repeats it.
+  function age() {
+    const onclick = () => restart(run.find, run.skipped, 0);
+    const button = h("button", {class: "plain", onclick}, "Search again");
+    return h("p", {class: "about"}, `Searched at ${clock(run.startedAt)}. `, button);
   }
 
   return {
     ask,
     end: () => ask(""),
+    // The first match, for a FirstRow.
+    firstAddress() {
+      const [first] = run.jobs.values();
+      if (first) return jobAddress(first);
+      return run.find && !run.isDone && PENDING;
+    },
     draw(title, nothing) {
       if (!run.find) return null;
       const text = note(nothing);
@@ -88,14 +109,15 @@ export function search(redraw, queues) {
         {key: "matches", class: "matches"},
         h("h2", {}, title),
         jobList([...run.jobs.values()], run.find),
-        run.hasMore([FINISHED]) &&
-          h("button", {onclick: showMoreFinished}, "Show more finished jobs"),
+        moreButton("Show more jobs", [...STATES, FINISHED]),
         text && h("p", {class: "about"}, text),
+        moreButton("Search more queues", [QUEUES]),
         run.isDone && !hasMatch && historyNotes(run),
         run.isDone &&
           run.searched &&
           h("p", {class: "about"}, `A search of finished jobs ${run.searched}.`),
         run.error && h("p", {class: "bound"}, run.error),
+        run.isDone && age(),
       );
     },
   };

@@ -3,8 +3,9 @@
 import {feed} from "./ask.js";
 import {h} from "./dom.js";
 import {FINISHED, Run} from "./finder.js";
+import {errorAlert, missing} from "./parts.js";
 import {historyNotes, jobList} from "./search.js";
-import {clock, name, readable, visible} from "./text.js";
+import {clock, count, encode, name, number, readable, moment as time, visible} from "./text.js";
 
 const EACH = 10; // jobs in each state at first
 const MORE = 50; // further jobs in each state, for each click
@@ -18,24 +19,47 @@ const GROUPS = [
 const CELERY_GROUPS = [
   {title: "Prefetched or running", states: ["running"]},
   {title: "Rejected or requeued", states: ["retrying", "dead"]},
-  {title: "Waiting", states: ["ready", "scheduled"]},
+  {title: "Waiting", states: ["waiting", "ready", "scheduled", "behind"]},
 ];
 const CELERY_NOTE =
   "These are the messages that Celery has not acknowledged yet. " +
   "The tracebacks of failed tasks are in the logs of its workers, and in its results.";
 
+// The figures of the workers are the only place with the reason of a Celery task's failure.
+function failures({failing, reasons}) {
+  if (!failing && !reasons.length) return null;
+  const item = ({text, last}) =>
+    h(
+      "li",
+      {},
+      h("p", {class: "error", dir: "auto"}, visible(text)),
+      h("p", {class: "about"}, `last at about ${time(last)}`),
+    );
+  return h(
+    "section",
+    {key: "failures", class: "matches task-failures"},
+    h("h2", {}, "Recent failures"),
+    failing &&
+      h(
+        "p",
+        {},
+        h("b", {class: "error"}, "This task is failing: "),
+        `${number(failing.failed)} of its last ${count(failing.attempts, "attempt")} have failed.`,
+      ),
+    h("ol", {}, reasons.map(item)),
+  );
+}
+
 export function open([path, encodedTask], redraw) {
   const queue = {path, name: readable(path)};
   const task = readable(encodedTask);
-  const details = feed(`page/queues/${path}`, redraw);
+  const details = feed(`page/queues/${path}/task?name=${encode(task)}`, redraw);
   let run = null;
-  let startedAt = 0;
 
   // A search may read the whole queue, so only the user repeats it.
   function load() {
     if (run) run.isStopped = true;
     run = new Run({task, limit: EACH}, redraw);
-    startedAt = Date.now() / 1000;
     run.start(async () => [queue]);
     redraw();
   }
@@ -65,7 +89,7 @@ export function open([path, encodedTask], redraw) {
   return {
     title: visible(task),
     back: "#/tasks",
-    look() {},
+    look: moment => details.look(moment),
     end() {
       details.end();
       run.isStopped = true;
@@ -77,16 +101,17 @@ export function open([path, encodedTask], redraw) {
         h("a", {href: "#/tasks", class: "back"}, "Tasks"),
         h("h1", {}, name(visible(task))),
       ),
+      details.data && !details.error && [missing(details.data), failures(details.data)],
       h(
         "p",
         {key: "scope", class: "task-scope"},
         "The jobs of this task in the queue ",
         h("a", {href: `#/queues/${path}`}, name(visible(queue.name))),
-        `, as of ${clock(startedAt)}. `,
+        `, as of ${clock(run.startedAt)}. `,
         h("button", {onclick: load}, "Refresh"),
         !run.isDone && h("span", {class: "about"}, " Looking …"),
       ),
-      run.error && h("p", {class: "error", role: "alert"}, run.error),
+      errorAlert(run.error || details.error),
       details.data?.celery
         ? [h("p", {class: "about"}, CELERY_NOTE), CELERY_GROUPS.map(group)]
         : GROUPS.map(group),

@@ -1,20 +1,14 @@
 // The Tasks view: each task's figures, the running jobs, and a search, for all shards.
 
-import {get} from "./ask.js";
 import {command} from "./command.js";
 import {h} from "./dom.js";
+import {FirstRow} from "./firstrow.js";
 import {errorAlert, loading, missing} from "./parts.js";
 import {runningJobs, scrollToRunningJobs} from "./runningjobs.js";
 import {search} from "./search.js";
+import {queuesToSearch} from "./searchscope.js";
 import {taskTable} from "./tasktable.js";
 import {figure} from "./text.js";
-
-// Returns the queues that pools serve, followed by the longest other queues.
-async function queuesToSearch() {
-  const [served, {queues}] = await Promise.all([get("page/tasks?find="), get("page/queues")]);
-  const others = queues.filter(({path}) => !served.queues.some(queue => queue.path === path));
-  return [...served.queues, ...others];
-}
 
 // If a shard's figures could not be read, a sum is a lower limit, or unknown.
 function summary({pools, busy, slots, is_partial: isPartial}) {
@@ -30,10 +24,10 @@ function summary({pools, busy, slots, is_partial: isPartial}) {
   );
 }
 
-const tools = (data, onSearch) =>
+const tools = (data, onSearch, firstRow) =>
   h(
     "div",
-    {class: "tools job-search"},
+    {class: "tools job-search", ...firstRow.listeners},
     h("input", {
       type: "search",
       id: "search",
@@ -58,6 +52,7 @@ export function open(_, redraw) {
   const tasks = taskTable(redraw);
   const running = runningJobs(redraw);
   const matches = search(redraw, queuesToSearch);
+  const firstRow = new FirstRow(redraw);
   const {list} = tasks;
   const current = () => (list.error ? null : list.data);
 
@@ -84,16 +79,16 @@ export function open(_, redraw) {
       running.list.end();
       matches.end();
     },
-    draw: (moment, canAct) => [
-      h("h1", {}, "Tasks"),
-      current() && summary(list.data),
-      tools(current(), onSearch),
-      list.error ? errorAlert(list.error) : !list.data && loading(),
-      current() && [missing(list.data), content(list.data, moment, canAct)],
-      matches.draw(
-        "Matching jobs",
-        "No job matches in the queues of pools, or in the 100 longest.",
-      ),
-    ],
+    draw(moment, canAct) {
+      firstRow.follow(tasks.firstAddress(), matches.firstAddress());
+      return [
+        h("h1", {}, "Tasks"),
+        current() && summary(list.data),
+        tools(current(), onSearch, firstRow),
+        list.error ? errorAlert(list.error) : !list.data && loading(),
+        current() && [missing(list.data), content(list.data, moment, canAct)],
+        matches.draw("Matching jobs", "No job matches."),
+      ];
+    },
   };
 }

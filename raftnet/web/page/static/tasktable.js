@@ -1,15 +1,18 @@
 // The table of tasks and their figures in the Tasks view. The server sorts and pages it.
 
 import {h} from "./dom.js";
+import {PENDING} from "./firstrow.js";
 import {PagedFeed} from "./pagedfeed.js";
 import {address, pagePosition, table, taskAddress} from "./parts.js";
 import {count, figure, isUnnameable, name, number, precise, visible} from "./text.js";
 
 const SHARED_ROWS = ["(unknown)", "(function)"]; // no message has such a task
 
+const hasView = ({task}) => task && !SHARED_ROWS.includes(task) && !isUnnameable(task);
+
 function taskLink({queue, task}) {
   const label = name(visible(task));
-  if (!task || SHARED_ROWS.includes(task) || isUnnameable(task)) return label;
+  if (!hasView({task})) return label;
   return h("a", {href: taskAddress(queue, task)}, label);
 }
 
@@ -65,12 +68,19 @@ export function taskTable(redraw) {
   function head({title, field, isNumber}) {
     const direction = isNumber ? "descending" : "ascending";
     const onclick = () => changeQuery({order: field});
-    return {title, isNumber, sorted: field === query.order && direction, onclick};
+    return {title, isNumber, sorted: field === list.data.order && direction, onclick};
   }
 
   return {
     list,
     search: find => changeQuery({find}),
+    // The first task of the search, for a FirstRow.
+    firstAddress() {
+      if (list.error) return null;
+      if (!list.isCurrent) return PENDING;
+      const first = list.data.tasks.find(hasView);
+      return first && taskAddress(first.queue, first.task);
+    },
     draw() {
       const {tasks} = list.data;
       if (!tasks.length) return null;

@@ -23,6 +23,8 @@ class ListsTest(TableCase):
         """Wait until the texts of the items, as `items`, meet the condition, and return them."""
         elements = f"[...document.querySelectorAll({json.dumps(row.items)})]"
         items = f"{elements}.map(each => each.textContent)"
+        if row.is_reversed:
+            items += ".reverse()"
         return self.page.wait(f"(items => ({condition}) && items)({items})")
 
     def wait_for_page(self, row, start):

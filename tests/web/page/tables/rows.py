@@ -52,6 +52,7 @@ class Action(Row):
     role = "write"  # the lowest role that may use it
     button = ""  # the selector of the button that starts it
     has_dialog = False
+    is_variant = False  # it differs from its base only in `interfere`, so only that is run
     is_for_shards = False  # the gate runs it in a store of two shards too
 
     def reveal(self):
@@ -90,6 +91,7 @@ class Listed(Row):
     items = ""  # the selector of the elements whose texts identify the items
     next_button = "text=Next"
     previous_button = "text=Previous"  # None if a further page is added to the same list
+    is_reversed = False  # the first item of `expected` is at the bottom
     expected = ()
 
     def reveal(self):
@@ -118,6 +120,8 @@ def with_tests(rows, *methods):
 
     def add_tests(case):
         for row, method in itertools.product(rows, methods):
+            if getattr(row, "is_variant", False) and method != "interference":
+                continue
 
             def test(self, row=row, method=method):
                 getattr(self, method)(row(self))
