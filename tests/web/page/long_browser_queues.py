@@ -143,6 +143,36 @@ class QueuesTest(unittest.TestCase):
         page.sees("The queue was unpaused.")
         self.assertEqual(queue.dequeue().text, "x")
 
+    def test_a_long_queue_is_purged_with_its_later_messages(self):
+        queue, page = self.client.queue("long"), self.page
+        queue.enqueue_batch(["x"] * 10_001)
+        page.run("location.hash = '#/queues/long'")
+        page.click("text=Purge messages")
+        page.sees("10,001 messages will be deleted, and also all messages that arrive")
+        queue.enqueue("later")
+        page.confirm()
+        page.sees("Deleted 10,002 messages.")
+        self.assertEqual(queue.size().messages, 0)
+
+    def test_the_view_says_what_a_pause_and_an_enqueue_do(self):
+        queue, page = self.client.queue("mixed"), self.page
+        queue.configure(max_messages=9, overflow="dead-letter")
+        queue.enqueue("x")
+        (message,) = queue.lease(3_600)
+        queue.pause()
+        page.run("location.hash = '#/queues/mixed'")
+        page.sees("The pause does not stop 1 message in flight.")
+        page.sees("its oldest messages become dead letters")
+        page.wait_disabled("text=Delete queue")
+        message.ack()
+        reader = self.client.queue("reader")
+        reader.subscribe("mixed")
+        page.type("textarea[name=message]", "copied")
+        page.click("text=Enqueue")
+        page.sees("Enqueued a copy for each subscriber: 1 queue.")
+        page.sees("This topic is paused, which has no effect.")
+        self.assertEqual(reader.dequeue().text, "copied")
+
     def test_a_deleted_queue_leaves_the_table(self):
         queue, page = self.client.queue("emptied"), self.page
         queue.enqueue("x")
@@ -151,7 +181,7 @@ class QueuesTest(unittest.TestCase):
         page.click("text=Delete queue")
         page.type("dialog input", "emptied")
         page.click("text=Delete")
-        page.sees("The queue was deleted.")
+        page.sees("The queue was unused, and is no longer listed.")
         page.wait(f"document.querySelector('.total') && !{self.cell('emptied', 'th')}")
         self.assertRegex(page.errors.pop(), "404.*/queues/emptied$")
 

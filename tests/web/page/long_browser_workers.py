@@ -141,6 +141,9 @@ class FormsTest(unittest.TestCase):
         queue.configure(ttl="1h", max_bytes="64M")
         page.wait(f"{self.field('max-bytes')} === '64M'")
         page.click("text=Save settings")
+        page.sees("Not saved: another client has set Time to live: 1h. Save again")
+        self.assertEqual(queue.describe().settings["delivery_limit"], 20)
+        page.click("text=Save settings")
         page.sees(f"Not saved: ttl: '{MARKUP}' is not a duration")
         self.assertEqual(page.run(self.field("ttl")), MARKUP)
         page.type("#setting-ttl", "90s")
@@ -210,7 +213,7 @@ class FormsTest(unittest.TestCase):
         self.assertEqual(
             page.run("""Promise.all([import('./page/dom.js'),
             import('./page/settings.js'), fetch('page/queues/locked').then(each => each.json()),
-        ]).then(([{draw}, {settings}, found]) => [true, false].map(canAct => {
+        ]).then(([{draw}, {SettingsForm}, found]) => [true, false].map(canAct => {
             const box = document.createElement('div');
             draw(box, settings(found, canAct, () => {}));
             return box.querySelectorAll('input:enabled, select:enabled').length;

@@ -87,15 +87,16 @@ class PageTest(unittest.TestCase):
         page.sees("No dead letters. Messages that fail too often appear here.")
         self.assertEqual(client.queue("bills").peek()[0].text, f"pay {MARKUP}")
 
+        client.queue("bills").enqueue("another")
         page.click("text=Purge messages")
         page.wait("document.querySelector('dialog[open] input')")
         self.assertTrue(page.run("document.querySelector('dialog button.danger').disabled"))
         page.type("dialog input", "bill")
         page.press("Enter")
-        self.assertEqual(client.queue("bills").size().messages, 1)
+        self.assertEqual(client.queue("bills").size().messages, 2)
         page.type("dialog input", "bills")
-        page.click("text=Purge")
-        page.sees("The queue was purged.")
+        page.click("text=Purge 2")
+        page.sees("Deleted 2 messages.")
         self.assertEqual(client.queue("bills").size().messages, 0)
 
     def test_groups_and_limits_appear_only_where_they_are_used(self):
@@ -114,7 +115,7 @@ class PageTest(unittest.TestCase):
         page.click("text=Behind 2")
         page.sees(MARKUP)
         page.click("text=Purge messages")
-        page.sees("3 messages will be deleted.")
+        page.sees("Purge 3 messages?")
         page.click("dialog button[type=button]")
         self.go("queues")
         page.click("text=Behind")
@@ -136,9 +137,9 @@ class PageTest(unittest.TestCase):
     def test_odd_names(self):
         client, page = self.whole.client, self.page
         for name in ("a/b.dead", "two\nlines", "🎉 \udcff", "ü" * 127 + "x"):
-            client.queue(name).enqueue("x")
+            client.queue(name).enqueue_batch(["x", "y"])
             self.go("queues/" + quote(os.fsencode(name), ""))
-            page.wait("document.querySelector('.figures dd')?.innerText === '1'")
+            page.wait("document.querySelector('.figures dd')?.innerText === '2'")
             page.run(
                 "[...document.querySelectorAll('button')].find("
                 "each => each.innerText === 'Purge messages').click()"

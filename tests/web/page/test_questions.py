@@ -13,7 +13,7 @@ from raftnet.client import Schedule
 from raftnet.localcluster.processes import wait_until
 from raftnet.report.clusterview import Finding
 from raftnet.web.page import files
-from raftnet.web.page.jobs import jobs_object
+from raftnet.web.page.jobs import jobs_object, list_page
 from raftnet.web.page.sentences import finding_object
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Bound, Description, DescriptionWith
@@ -84,29 +84,34 @@ class JobsTest(unittest.IsolatedAsyncioTestCase):
 
     PLAIN = Description(False, 0, 0, 0, 0, 0, 0, 0, {})
 
-    async def test_nothing_is_listed_if_the_cluster_has_none_or_is_too_old(self):
-        for numbers in ({}, {"subscriptions": 0, "schedules": 0}):
-            client = mock.AsyncMock()
-            found = await jobs_object(client, "q", self.PLAIN, "a:1", numbers)
-            self.assertEqual(client.mock_calls, [])
-            self.assertEqual((found["limits"], found["schedules"]["count"]), ([], 0))
+    async def test_nothing_is_listed_if_the_cluster_is_too_old(self):
+        client = mock.AsyncMock()
+        found = await jobs_object(client, "q", self.PLAIN, "a:1", {})
+        self.assertEqual(client.mock_calls, [])
+        self.assertEqual((found["limits"], found["schedules"]["count"]), ([], 0))
 
-    async def test_a_late_schedule_is_shown_among_many_if_the_leader_agrees(self):
+    async def test_a_late_schedule_is_counted_among_many_if_the_leader_agrees(self):
         client = mock.AsyncMock()
         client.schedules.return_value = [
             *(Schedule("q", f"{n:03}", "every 1s", "UTC", 2**40, None) for n in range(150)),
             Schedule("q", "stuck", "every 1s", "UTC", 1_000, None),
         ]
         for late_ms, marked in ((90_000, {"stuck": 90}), (2_000, {})):
-            found = (
-                await jobs_object(
-                    client, "q", self.PLAIN, "a:1", {"schedules": 151, "schedule_late_ms": late_ms}
-                )
-            )["schedules"]
-            self.assertEqual((found["count"], len(found["first"])), (151, 100))
+            numbers = {"schedule_late_ms": late_ms}
+            first = await list_page(client, "q", "schedules", "a:1", numbers)
+            self.assertEqual((first["count"], first["late"]), (151, len(marked)))
+            last = await list_page(client, "q", "schedules", "a:1", numbers, after="149")
             self.assertEqual(
-                {each["name"]: each["late"] for each in found["first"] if each["late"]}, marked
+                {each["name"]: each["late"] for each in last["items"] if each["late"]}, marked
             )
+
+    async def test_a_cursor_keeps_bytes_that_are_not_utf8(self):
+        names = [f"\udcff%41{n:02}" for n in range(26)]
+        client = mock.AsyncMock()
+        client.subscriptions.return_value = [(name, "q") for name in names]
+        first = await list_page(client, "q", "topics", "a:1", {})
+        last = await list_page(client, "q", "topics", "a:1", {}, after=first["more"])
+        self.assertEqual([each["path"] for each in last["items"]], ["%FF%254125"])
 
     async def test_a_rate_no_longer_binds_after_an_idle_interval(self):
         hourly = DescriptionWith.of(
@@ -238,13 +243,16 @@ class QuestionsTest(unittest.TestCase):
         client.queue(name).subscribe("news")
         client.queue("timed").schedule(name, "x", cron="0 0 29 2 *")
         planned = wait_until(lambda: client.schedules("timed")[0].next, 30, "a tick is planned")
-        self.assertEqual(self.get("page/queues/news")["subscribers"], {"count": 1, "first": [link]})
         self.assertEqual(
-            self.get(f"page/queues/{link['path']}")["topics"]["first"],
+            self.get("page/queues/news")["subscribers"],
+            {"count": 1, "start": 0, "items": [link], "more": None},
+        )
+        self.assertEqual(
+            self.get(f"page/queues/{link['path']}")["topics"]["items"],
             [{"name": "news", "path": "news"}],
         )
         self.assertEqual(
-            self.get("page/queues/timed")["schedules"]["first"],
+            self.get("page/queues/timed")["schedules"]["items"],
             [
                 {
                     "name": link["name"],

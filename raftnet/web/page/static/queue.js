@@ -1,31 +1,28 @@
 // The view of one queue: its figures, messages, history and settings.
 
 import {feed, outdated} from "./ask.js";
+import {deleteButton, deletionNote} from "./deletion.js";
 import {h} from "./dom.js";
+import {enqueueForm} from "./enqueueform.js";
 import {figures} from "./figures.js";
-import {limits, schedules, subscriptions} from "./jobs.js";
+import {JobLists, limits} from "./jobs.js";
 import {errorAlert, loading} from "./parts.js";
+import {pauseButton, pausedNote} from "./pausing.js";
 import {pastPlots} from "./plot.js";
 import {PlotFeed} from "./plotfeed.js";
-import {QueueActions} from "./queueactions.js";
-import {settings} from "./settings.js";
+import {Purge} from "./purging.js";
+import {SettingsForm} from "./settings.js";
 import {MessageTabs} from "./tabs.js";
 import {pausedMark, readable} from "./text.js";
-
-const pausedNote = () =>
-  h(
-    "p",
-    {key: "paused", class: "bound"},
-    "This queue is paused, and delivers no messages. " +
-      "Enqueues, running jobs and times to live continue.",
-  );
 
 class QueueView {
   back = "#/queues";
   #details;
   #past;
   #messages;
-  #actions;
+  #lists;
+  #settings;
+  #purge;
   #mayRedirect; // without a tab in the address, NAME.dead leads to the Dead tab of NAME
   #hasGroups = false; // stays true, so that the figures do not jump
 
@@ -34,8 +31,14 @@ class QueueView {
     this.#details = feed(`page/queues/${path}`, redraw);
     this.#past = new PlotFeed(`page/queues/${path}/plot`, redraw);
     this.#messages = new MessageTabs(path, tab, redraw, this.#details.again);
-    this.#actions = new QueueActions(path, this.#details.again);
+    this.#lists = new JobLists(redraw);
+    this.#settings = new SettingsForm(path);
+    this.#purge = new Purge(redraw, this.#details.again);
     this.#mayRedirect = !tab;
+  }
+
+  get hasDraft() {
+    return this.#settings.hasDraft;
   }
 
   move([, tab]) {
@@ -48,12 +51,15 @@ class QueueView {
     this.#details.look(moment);
     this.#past.look(moment);
     this.#messages.look(moment);
+    this.#lists.look(moment);
   }
 
   end() {
     this.#details.end();
     this.#past.end();
     this.#messages.end();
+    this.#lists.end();
+    this.#purge.end();
   }
 
   draw(moment, canAct) {
@@ -66,17 +72,16 @@ class QueueView {
     this.#hasGroups ||= queue.groups > 0;
     return [
       heading,
-      queue.paused && pausedNote(),
+      pausedNote(queue),
       figures(queue, this.#hasGroups),
       limits(queue),
       this.#messages.draw(queue, moment.time, canAct),
       // Celery reads only the messages that it has published.
-      !queue.celery && this.#actions.drawEnqueueForm(canAct),
-      subscriptions(queue),
-      schedules(queue),
+      !queue.celery && enqueueForm(queue, canAct, this.#details.again),
+      this.#lists.draw(queue),
       this.#drawHistory(queue),
-      settings(queue, canAct, this.#details.again),
-      this.#actions.drawDangerZone(queue, canAct),
+      this.#settings.draw(queue, canAct, this.#details.again),
+      this.#drawDangerZone(queue, canAct),
     ];
   }
 
@@ -88,10 +93,27 @@ class QueueView {
         {class: "tools"},
         h("a", {href: "#/queues", class: "back"}, "Queues"),
         h("h1", {}, h("bdi", {}, this.title)),
-        queue && [pausedMark(queue), this.#actions.drawPauseButton(queue, canAct)],
+        queue && [pausedMark(queue), pauseButton(queue, canAct, this.#details.again)],
       ),
       error ? errorAlert(error) : queue && outdated(moment, queue.now),
     ];
+  }
+
+  #drawDangerZone(queue, canAct) {
+    return h(
+      "section",
+      {key: "danger", class: "danger-zone"},
+      h("h2", {}, "Danger zone"),
+      h("p", {}, "These actions cannot be undone."),
+      deletionNote(queue),
+      h(
+        "p",
+        {class: "buttons"},
+        this.#purge.drawButton(queue, canAct),
+        deleteButton(queue, canAct, this.#details.again),
+      ),
+      this.#purge.drawProgress(),
+    );
   }
 
   #drawHistory(queue) {

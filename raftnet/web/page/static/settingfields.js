@@ -91,23 +91,40 @@ export const FIELD_GROUPS = {
   ],
 };
 
-const defaultDeadLetterQueue = ({name}) =>
-  name.endsWith(".dead") ? "none" : `${name}.dead (default)`;
+const defaultDeadLetterQueue = ({name, dead}) =>
+  !dead || name.endsWith(".dead") ? "none" : `${name}.dead (default)`;
 
 export const placeholder = ({option, zero}, queue) =>
   option === "dead-letter" ? defaultDeadLetterQueue(queue) : zero;
 
+// Spaces around a typed name are dropped, so a name that has some is written as a JSON string.
+const needsQuotes = name => /^[\s"]|\s$|[\r\n]/.test(name);
+
+function unquoted(text) {
+  try {
+    return text.startsWith('"') ? JSON.parse(text) : text;
+  } catch {
+    return text;
+  }
+}
+
+function deadLetterText(name, queue) {
+  if (name === defaultDeadLetterQueue(queue)) return "";
+  return needsQuotes(name) ? JSON.stringify(name) : name;
+}
+
 // Returns the text of the field for the value that the cluster has.
 export function storedText({option, zero}, queue) {
   const value = queue.settings[option];
-  if (option === "dead-letter") return value === defaultDeadLetterQueue(queue) ? "" : value;
+  if (option === "dead-letter") return deadLetterText(value, queue);
   return zero && /^0s?$/.test(value) ? zero : value;
 }
 
 // Returns a member of the request's JSON object. Counts are written as digits, because a number of
 // JavaScript would round large ones.
 export function jsonMember({option, zero, isCount}, typed) {
-  let text = option === "dead-letter" ? typed : typed.trim();
+  let text = typed.trim();
+  if (option === "dead-letter") text = unquoted(text);
   if (zero && ["", zero].includes(text.toLowerCase())) text = "0";
   const isNumber = isCount && /^\d+$/.test(text);
   return `"${option}": ${isNumber ? BigInt(text) : JSON.stringify(text)}`;

@@ -1,18 +1,38 @@
 // The form for a queue's settings. Fields follow the cluster until they are edited, and only the
-// edited ones are saved.
+// edited ones are saved, unless another client has changed them meanwhile.
 
 import {act} from "./acting.js";
 import {problemOf} from "./ask.js";
 import {draw, h} from "./dom.js";
+import {say} from "./notices.js";
+import {readAfter, readBefore} from "./queuestate.js";
 import {FIELD_GROUPS, jsonMember, placeholder, storedText} from "./settingfields.js";
 
-// The form of the queue that was shown last. It outlives the view, so unsaved edits are kept.
-let currentForm = null;
+const NEED_DEAD_QUEUE = ["delivery-limit", "overflow"];
 
-class SettingsForm {
+function storedValue(field, queue) {
+  const text = storedText(field, queue);
+  return `${field.label}: ${field.choices?.[text] ?? (text || placeholder(field, queue))}.`;
+}
+
+// `queue` has the settings that are stored now, or is null if they could not be read.
+function savedText(fields, queue) {
+  const sentences = ["The settings were saved."];
+  for (const field of queue ? fields : []) {
+    sentences.push(storedValue(field, queue));
+    if (!queue.dead && NEED_DEAD_QUEUE.includes(field.option)) {
+      sentences.push("It has no effect until you name a dead-letter queue.");
+    }
+  }
+  return sentences.join(" ");
+}
+
+export class SettingsForm {
   #queue;
   #canAct = false;
   #edits = new Map(); // the typed texts, by field
+  #seen = new Map(); // for each edited field, the stored text that the user knows
+  #isSaving = false;
   #error = "";
   #element = null;
 
@@ -20,12 +40,16 @@ class SettingsForm {
     this.path = path;
   }
 
+  get hasDraft() {
+    return this.#edits.size > 0;
+  }
+
   draw(queue, canAct, reloadQueue) {
     this.#queue = queue;
     this.#canAct = canAct;
     const props = {
       class: "settings",
-      onsubmit: event => this.#save(event, reloadQueue),
+      onsubmit: event => this.#submit(event, reloadQueue),
       made: element => {
         this.#element = element;
       },
@@ -35,7 +59,7 @@ class SettingsForm {
   }
 
   #redraw() {
-    if (this === currentForm) draw(this.#element, this.#drawContent());
+    draw(this.#element, this.#drawContent());
   }
 
   #textOf(field) {
@@ -45,6 +69,7 @@ class SettingsForm {
   // --- Editing
 
   #edit(field, text) {
+    if (!this.#edits.has(field)) this.#seen.set(field, storedText(field, this.#queue));
     if (text === storedText(field, this.#queue)) this.#edits.delete(field);
     else this.#edits.set(field, text);
     if (!this.#edits.size) this.#error = "";
@@ -57,27 +82,46 @@ class SettingsForm {
     this.#redraw();
   }
 
-  async #save(event, reloadQueue) {
+  async #submit(event, reloadQueue) {
     event.preventDefault();
-    const sent = [...this.#edits];
-    const members = sent.map(([field, text]) => jsonMember(field, text));
+    if (this.#isSaving) return;
+    this.#isSaving = true;
+    this.#error = await this.#save([...this.#edits]).catch(error => error.message);
+    this.#isSaving = false;
+    this.#redraw();
+    reloadQueue();
+  }
+
+  // Returns the error to show in the form, or "".
+  async #save(edits) {
+    const fields = edits.map(([field]) => field);
+    const conflict = this.#findConflict(fields, await readBefore("Save settings", this.path));
+    if (conflict) return conflict;
+    const members = edits.map(([field, text]) => jsonMember(field, text));
     const response = await act("Save settings", "PUT", `queues/${this.path}`, {
       body: `{${members.join(",")}}`,
-      done: () => "The settings were saved.",
       refused: () => true, // the form shows the error
     });
-    if (!response) return;
-    if (response.ok) {
-      this.#error = "";
-      await reloadQueue();
-      // The user may have edited a field again meanwhile.
-      for (const [field, text] of sent) {
-        if (this.#edits.get(field) === text) this.#edits.delete(field);
-      }
-    } else {
-      this.#error = `Not saved: ${await problemOf(response)}`;
+    if (!response) return "";
+    if (!response.ok) return `Not saved: ${await problemOf(response)}`;
+    const saved = await readAfter("Save settings", this.path);
+    this.#queue = saved ?? this.#queue;
+    for (const [field, text] of edits) {
+      this.#seen.set(field, storedText(field, this.#queue));
+      // The user may have edited the field again meanwhile.
+      if (this.#edits.get(field) === text) this.#edits.delete(field);
     }
-    this.#redraw();
+    say(savedText(fields, saved));
+    return "";
+  }
+
+  // Describes the fields that another client has changed, which then count as seen. May be empty.
+  #findConflict(fields, queue) {
+    const changed = fields.filter(field => storedText(field, queue) !== this.#seen.get(field));
+    if (!changed.length) return "";
+    for (const field of changed) this.#seen.set(field, storedText(field, queue));
+    const values = changed.map(field => storedValue(field, queue)).join(" ");
+    return `Not saved: another client has set ${values} Save again to overwrite that.`;
   }
 
   // --- Drawing
@@ -135,9 +179,4 @@ class SettingsForm {
       spellcheck: "false",
     });
   }
-}
-
-export function settings(queue, canAct, reloadQueue) {
-  if (currentForm?.path !== queue.path) currentForm = new SettingsForm(queue.path);
-  return currentForm.draw(queue, canAct, reloadQueue);
 }
