@@ -215,7 +215,7 @@ class FormsTest(unittest.TestCase):
             import('./page/settings.js'), fetch('page/queues/locked').then(each => each.json()),
         ]).then(([{draw}, {SettingsForm}, found]) => [true, false].map(canAct => {
             const box = document.createElement('div');
-            draw(box, settings(found, canAct, () => {}));
+            draw(box, new SettingsForm(found.path).draw(found, canAct, () => {}));
             return box.querySelectorAll('input:enabled, select:enabled').length;
         }))"""),
             [13, 0],
