@@ -18,6 +18,7 @@ STEADY_S = 30.0  # the rates that people read are averages over this time
 GAP_S_MAX = 60.0  # counters that are further apart say nothing about the current rate
 RATED = EVENT_COLUMNS[: EVENT_COLUMNS.index("returned_nack")]
 WHOLE_HISTORY = "", 0, 0  # the source of all nodes that have counted since the cluster began
+_MOVES = "dead_lettered", "redriven"  # each also counts as "enqueued" in the queue that it enters
 _SAMPLES = 3  # in one span of a RateWindow
 _NEW_QUEUE = QueueStatistics.of("", dict.fromkeys(RATED, 0))
 
@@ -49,6 +50,10 @@ def sums_without(
     return remaining
 
 
+def _increase(before: Mapping[str, int | None], now: Mapping[str, int | None], column: str) -> int:
+    return (now.get(column) or 0) - (before.get(column) or 0)
+
+
 class Counters:
     """The result of one scan. `told` is the leader's reply, and `at` its time by the monotonic
     clock. The reply may list only some queues: those that match a filter, or only the fullest
@@ -59,12 +64,12 @@ class Counters:
         self.source = source_of(told)
         self.queues = {queue.name: queue for queue in told.queues}
         self.sums = told.all_queues
-        self._lists_all = not is_filtered and len(self.queues) >= (self.sums.get("queues") or 0)
+        self.lists_all = not is_filtered and len(self.queues) >= (self.sums.get("queues") or 0)
 
     def queue(self, name: str) -> QueueStatistics | None:
         """Return a queue's counters. If the scan lists all queues but not this one, the queue did
         not exist, and its counters are 0. If the scan may have left it out, return None."""
-        if self._lists_all:
+        if self.lists_all:
             return self.queues.get(name, _NEW_QUEUE)
         return self.queues.get(name)
 
@@ -103,8 +108,12 @@ class Interval(NamedTuple):
             column: self._rate(getattr(before, column), getattr(now, column)) for column in RATED
         }
 
-    def rates_without(self, names: Collection[str]) -> Rates:
-        """Return the summed rates of all queues, except for these queues of the later scan."""
+    def rates_without(self, names: Collection[str]) -> dict[str, float]:
+        """Return the summed rates of all queues, except for these queues of the later scan.
+        "enqueued" has only new messages, and none that have moved from one queue to another.
+
+        A scan does not read all queues at the same instant, so a rate may be slightly negative. It
+        then corrects the previous interval."""
         earlier = {}  # only a queue that both scans know can be subtracted
         for name in names:
             queue = self.earlier.queue(name)
@@ -112,7 +121,10 @@ class Interval(NamedTuple):
                 earlier[name] = queue
         before = sums_without(self.earlier.sums, earlier.values())
         now = sums_without(self.later.sums, [self.later.queues[name] for name in earlier])
-        return {column: self._rate(before.get(column), now.get(column)) for column in RATED}
+        events = {column: _increase(before, now, column) for column in RATED}
+        for column in _MOVES:
+            events["enqueued"] -= _increase(self.earlier.sums, self.later.sums, column)
+        return {column: number / self.seconds for column, number in events.items()}
 
     def _rate(self, before: int | None, now: int | None) -> float | None:
         """Return a counter's increase per second, or None if a value is unknown or it has

@@ -9,6 +9,7 @@
     events.py         the timeline of elections, outages and membership changes
     rings.py          the figures of the last hours, in a file of fixed size
     recorder.py, plots.py     writing those figures, and reading them as rates and totals
+    coverage.py       the time that those figures have measured, and whether it has gaps
     queues.py, queueview.py, workers.py, log.py, keys.py    the data for each view
     consumersurvey.py, consumerreads.py, consumersweep.py    finding the consumers for workers.py
     sortedpages.py    the pages of a list that this process holds in memory

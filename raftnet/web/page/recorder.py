@@ -8,11 +8,16 @@ A *point* has a queue's numbers of messages and its rates. `Rings` stores the po
 file. A scan lists the fullest queues, and its `sums` cover all queues.
 """
 
+from collections.abc import Mapping
+
 from raftnet.client.values.checks import to_bytes
-from raftnet.web.observer.counters import Counters, Interval, Rates, sums_without
-from raftnet.web.page.rings import ALL, Point, Rings
+from raftnet.web.observer.counters import Counters, Interval, sums_without
+from raftnet.web.page.rings import ALL, STEPS, Point, Rings
 from raftnet.wire.celeryqueues import BACKLOG_MS, is_celery_internal, is_celery_replies
 from raftnet.wire.statistics import DEAD_READY, OTHER_DEAD_READY, QueueStatistics
+
+# The traffic around a shorter outage is spread over the outage. A longer one becomes a gap.
+_OUTAGE_S_MAX = 1.5 * STEPS[0]
 
 
 class Recorder:
@@ -21,16 +26,33 @@ class Recorder:
     def __init__(self, rings: Rings) -> None:
         self._rings = rings
         self._recorded: Counters | None = None  # the plots cover the time up to this scan
+        self._recorded_time = 0.0  # of that scan, in seconds since 1970
 
     def record(self, counters: Counters, time: float) -> None:
         """Record the interval that ends with this scan, at that time in seconds since 1970."""
         earlier = self._recorded
+        if counters is earlier:  # with very many queues, several polls share a scan
+            return
+        coverage = self._rings.coverage
         if earlier is not None and counters.continues(earlier):
             interval = Interval(earlier, counters)
-            if interval.has_gone_back:
-                return  # a new leader is still catching up, so keep `earlier` for the next scan
+            if interval.has_gone_back:  # a new leader is still catching up
+                self.miss(time)
+                return
             self._rings.add(_points(interval), time - interval.seconds, time)
+            coverage.extend(time)
+        else:
+            coverage.begin(time)
+        if not counters.lists_all:
+            coverage.crowded_until = time
         self._recorded = counters
+        self._recorded_time = time
+
+    def miss(self, time: float) -> None:
+        """Note a poll without a usable scan, such as while the cluster has no leader."""
+        self._rings.coverage.interrupt()
+        if time - self._recorded_time > _OUTAGE_S_MAX:
+            self._recorded = None
 
 
 def message_totals(counters: Counters) -> dict[str, int]:
@@ -59,13 +81,17 @@ def _points(interval: Interval) -> list[tuple[bytes, Point]]:
         (ALL, _point(totals["ready"], totals["leased"], interval.rates_without(celery_internal)))
     ]
     for name, queue in interval.later.queues.items():
-        point = _point(queue.ready, queue.leased, interval.rates(name) or {})
-        if any(point) and name not in celery_internal:  # an idle queue's point has only zeros
+        rates = interval.rates(name)
+        if rates is None or name in celery_internal:
+            continue
+        point = _point(queue.ready, queue.leased, rates)
+        # An idle queue's zeros are needed only to tell it from a queue that the scan left out.
+        if any(point) or not interval.later.lists_all:
             points.append((to_bytes(name), point))
     return points
 
 
-def _point(ready: int | None, leased: int | None, rates: Rates) -> Point:
+def _point(ready: int | None, leased: int | None, rates: Mapping[str, float | None]) -> Point:
     return Point(
         ready or 0,
         leased or 0,

@@ -31,6 +31,7 @@ import raftnet
 from raftnet import IS_CHECKOUT
 from raftnet.input.jsonbounds import parse_json
 from raftnet.storage.defaultpaths import PARENT_NAME, directory_name, installed_parent
+from raftnet.web.page.coverage import Coverage
 
 try:
     import fcntl
@@ -190,7 +191,8 @@ class Rings:
         self._find_slots()
 
     def _find_slots(self) -> None:
-        """Read the headers of the slots, to find each queue's slot and the free slots."""
+        """Read the headers of the slots, to find each queue's slot, the free slots, and the time
+        up to which the file has points."""
         self._slot_offsets = {ALL: _FIRST}  # by name
         self._free_offsets: list[int] = []
         # Go from the last slot to the second one, so that `pop` returns the first free slot.
@@ -200,6 +202,8 @@ class Rings:
                 self._slot_offsets[name[:length]] = offset
             else:
                 self._free_offsets.append(offset)
+        written_at = self._written_at(ALL)  # rounded down to a second
+        self.coverage = Coverage(written_at and written_at + 1)
 
     def begin(self, cluster_id: bytes) -> bool:
         """Store the id of the cluster that is recorded. If the file was about another cluster,
@@ -236,9 +240,13 @@ class Rings:
         for step in STEPS:
             parts += _parts(step, since, until)
         for name, point in points:
+            is_idle = name != ALL and not any(point)
+            if is_idle and name not in self._slot_offsets:
+                continue  # an idle queue must not displace another one
             offset = self._slot_offsets.get(name) or self._take_slot(name)
-            # The header has the time of the last write, which decides which slot is reused first.
-            _SLOT_HEADER.pack_into(self._map, offset, int(until), len(name), name)
+            if not is_idle:
+                # The header has the time of the last activity, by which slots are reused.
+                _SLOT_HEADER.pack_into(self._map, offset, int(until), len(name), name)
             for part in parts:
                 self._add_to_ring(_ring(offset, part.step_s), part, point)
 
@@ -293,12 +301,21 @@ class Rings:
         if self._free_offsets:
             offset = self._free_offsets.pop()
         else:
-            queues = (queue for queue in self._slot_offsets if queue != ALL)
-            oldest = min(queues, key=self._written_at)
-            offset = self._slot_offsets.pop(oldest)
+            offset = self._slot_offsets.pop(self._least_recent())
         self._map[offset : offset + _SLOT_BYTES] = bytes(_SLOT_BYTES)
         self._slot_offsets[name] = offset
         return offset
+
+    def _least_recent(self) -> bytes:
+        queues = (queue for queue in self._slot_offsets if queue != ALL)
+        return min(queues, key=self._written_at)
+
+    def lossless_since(self) -> float:
+        """Return the time since which a queue without a point is known to have been idle. Before
+        that, a scan may have left the queue out, or another queue may have taken its slot."""
+        if self._free_offsets:
+            return self.coverage.crowded_until
+        return max(self.coverage.crowded_until, self._written_at(self._least_recent()) + 1)
 
     def _written_at(self, name: bytes) -> int:
         written_at, _, _ = _SLOT_HEADER.unpack_from(self._map, self._slot_offsets[name])

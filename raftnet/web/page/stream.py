@@ -117,6 +117,8 @@ class Stream:
         self.events.look(report)
         if report.queues is not None:  # the leader's counters of the queues
             self._recorder.record(report.queues, report.time_of(report.queues.at))
+        else:
+            self._recorder.miss(report.moment.time)
         if self._watchers:
             moment = moment_object(report, self.events, self.is_read_only)
             if self._other_shards and "shard" in moment:  # the cluster is one shard of a store

@@ -2,33 +2,38 @@
 
 import random
 import struct
+import tempfile
 import unittest
 from unittest import mock
 
-from raftnet.web.observer.counters import RATED, STEADY_S, Counters, RateWindow
+from raftnet.web.observer.counters import STEADY_S, Counters, Interval, RateWindow
 from raftnet.web.page import plots, rings
 from raftnet.web.page.plots import Period
 from raftnet.web.page.recorder import Recorder
-from raftnet.web.page.rings import ALL, STEPS, Point, Rings
+from raftnet.web.page.rings import ALL, SLOTS, STEPS, Point, Rings
+from raftnet.wire import commands, queuecommands
 from raftnet.wire.statistics import ALL_QUEUES, NUMBERS, QUEUES, Statistics, Table
+from tests.machine.contents.test_eventcounts import told
+from tests.machine.operations.test_leases import QueueCase
 
 START = 1_800_000_000.0  # the beginning of a step in each ring
+COUNTED = "enqueued", "acknowledged", "returned"
 
 
 def scan(at, counts, address="h:1", counted_after=5, unlisted=0, is_filtered=False):
-    """Return the counters of queues in which each event has happened so many times."""
-    rows = [(name.encode(), [count] * len(RATED)) for name, count in counts.items()]
-    sums = [len(counts) + unlisted, *[sum(counts.values())] * len(RATED)]
-    told = Statistics(
+    """Return the counters of queues in which each of COUNTED has happened so many times."""
+    rows = [(name.encode(), [count] * len(COUNTED)) for name, count in counts.items()]
+    sums = [len(counts) + unlisted, *[sum(counts.values())] * len(COUNTED)]
+    reply = Statistics(
         address,
         "",
         [
             Table(NUMBERS, ("value",), [(b"starts", [1]), (b"counted_after", [counted_after])]),
-            Table(QUEUES, RATED, rows),
-            Table(ALL_QUEUES, ("queues", *RATED), [(b"", sums)]),
+            Table(QUEUES, COUNTED, rows),
+            Table(ALL_QUEUES, ("queues", *COUNTED), [(b"", sums)]),
         ],
     )
-    return Counters(told, at, is_filtered)
+    return Counters(reply, at, is_filtered)
 
 
 class WindowTest(unittest.TestCase):
@@ -68,7 +73,27 @@ class WindowTest(unittest.TestCase):
         self.assertIsNone(self.rate(3_600, {"q": 100}))
 
 
-class ChartTest(unittest.TestCase):
+class EnqueuedTest(QueueCase):
+    def test_a_message_counts_once_wherever_it_goes(self):
+        earlier = Counters(told(self.machine), 0)
+        self.configure(b"full", messages_max=2, overflow=1)
+        self.configure(b"short", ttl_ms=5, dead_letter=b"late")
+        for name in (b"full", b"full", b"full", b"short"):
+            self.fine(commands.encode_enqueue(name, [b"x"]))
+        self.put(b"expires", ttl_ms=5, queue=b"other")
+        self.put(b"later", delay_ms=5, queue=b"other")
+        self.put(b"1", b"2", b"3")
+        nacked, rejected, _expired = self.lease(3)
+        self.nack(nacked)
+        self.outcomes(queuecommands.encode_reject([rejected[:2]], b""))
+        self.clock(1_000)
+        self.fine(queuecommands.encode_redrive(b"q.dead", b"", 1))
+        self.fine(queuecommands.encode_redrive(b"late", b"other", 1))
+        rates = Interval(earlier, Counters(told(self.machine), 1)).rates_without([])
+        self.assertEqual((rates["enqueued"], rates["dead_lettered"], rates["redriven"]), (9, 3, 2))
+
+
+class ChartCase(unittest.TestCase):
     def setUp(self):
         self.rings = self.enterContext(Rings())
         self.recorder = Recorder(self.rings)
@@ -86,6 +111,8 @@ class ChartTest(unittest.TestCase):
             self.assertGreaterEqual(min(known), lowest)
             self.assertLessEqual(max(known), highest)
 
+
+class ChartTest(ChartCase):
     def test_the_totals_are_the_counters_however_the_polls_fall(self):
         chance = random.Random(1)
         second, count = 500.0, 0
@@ -98,6 +125,7 @@ class ChartTest(unittest.TestCase):
             for name in (ALL, b"q"):
                 totals = self.plot(second, step, name)["totals"]
                 self.assertEqual((totals["in"], totals["out"]), (count, count))
+                self.assertTrue(totals["is_complete"])
                 self.assertAlmostEqual(totals["failed"], count, delta=count / 500)
 
     def test_idle_seconds_count_in_the_rate_of_a_queue(self):
@@ -113,13 +141,6 @@ class ChartTest(unittest.TestCase):
             self.assert_rates(self.plot(974, step), 99, 101)
             self.assertEqual(self.plot(974, step)["totals"]["in"], 1_900)
 
-    def test_a_restart_of_the_web_process_leaves_a_gap(self):
-        for second in (*range(15), *range(45, 60)):
-            if second == 45:
-                self.recorder = Recorder(self.rings)
-            self.poll(second, 100 * second)
-        self.assertEqual(self.plot(59)["in"][-7:], [None, 100, 100, None, None, 100, 100])
-
     def test_a_new_leader_with_other_counters_makes_no_spike(self):
         for second in range(90):
             address, offset = [("h:1", 5_000), ("h:2", 1_000_000), ("h:3", 0)][second // 30]
@@ -130,6 +151,7 @@ class ChartTest(unittest.TestCase):
         for second, count in enumerate([0, 100, 200, 50, 400]):
             self.poll(second, count, address=f"h:{second // 3}", counted_after=1)
         self.assertEqual(self.plot(4)["totals"]["in"], 400)
+        self.assertTrue(self.plot(4)["totals"]["is_complete"])
 
     def test_a_clock_that_is_set_back_makes_no_spike(self):
         for second in range(60):
@@ -144,6 +166,89 @@ class ChartTest(unittest.TestCase):
         for second in range(4, 10):
             self.poll(second, 100 * second)
         self.assert_rates(self.plot(9), 99, 101)
+
+
+class GapTest(ChartCase):
+    def state(self, second, step=STEPS[0]):
+        """Return the current rate of enqueues, their total, and whether that is complete."""
+        plot = self.plot(second, step)
+        rate = None if plot["current"] is None else plot["in"][plot["current"]]
+        return rate, plot["totals"]["in"], plot["totals"]["is_complete"]
+
+    def test_the_first_totals_say_when_they_begin(self):
+        self.assertEqual(self.state(3), (None, 0, False))
+        for second in range(4, 1_000):
+            self.poll(second, 5_000 + second)
+        self.assertEqual(self.plot(999)["totals"]["since"], None)
+        self.assertEqual(self.plot(999, STEPS[1])["totals"]["since"], START + 4)
+        self.assertEqual(self.state(999, STEPS[1]), (1, 995, True))
+
+    def test_a_burst_that_a_change_of_leader_hides_is_a_gap(self):
+        for second in (*range(15), 14.2, *range(15, 30)):
+            self.poll(second, 0, address="h:1" if second <= 14 else "h:2")
+        for name in (ALL, b"q"):
+            self.assertEqual(self.plot(29, name=name)["in"][-3:], [0, None, 0])
+        for step in STEPS[1:]:
+            self.assertEqual(self.state(29, step), (None, 0, False))
+        for second in range(30, 920, 10):
+            self.assertEqual(self.state(second - 1), (0, 0, False))
+            self.poll(second, 0, address="h:2")
+        self.assertEqual(self.state(920), (0, 0, True))
+
+    def test_a_restart_of_the_web_process_leaves_a_gap(self):
+        path = f"{self.enterContext(tempfile.TemporaryDirectory())}/plots"
+        for seconds in (range(15), range(45, 60)):
+            self.rings.close()
+            self.rings = self.enterContext(Rings(path))
+            self.recorder = Recorder(self.rings)
+            for second in seconds:
+                self.poll(second, 100 * second)
+        self.assertEqual(self.plot(59)["in"][-7:], [None, 100, None, None, None, None, 100])
+        self.assertEqual(self.state(59), (100, 2_800, False))
+
+    def test_without_a_leader_nothing_is_current(self):
+        for second in range(15):
+            self.poll(second, 100 * second)
+        self.assertEqual(self.state(14), (100, 1_400, True))
+        self.assertEqual(self.state(59), (None, 1_400, False), "the polls hang")
+        self.recorder.miss(START + 15)
+        self.assertEqual(self.state(15), (None, 1_400, False))
+        self.poll(17, 1_700)
+        self.assertEqual(self.state(17), (100, 1_700, True), "the counters cover the election")
+
+    def test_a_long_outage_is_a_gap(self):
+        for second in range(70):
+            if 20 < second < 60:
+                self.recorder.miss(START + second)
+            else:
+                self.poll(second, 100 * second)
+        self.assertEqual(self.plot(69)["in"][-7:], [100, 100, None, None, None, None, 100])
+        self.assertEqual(self.state(69), (100, 2_900, False))
+
+    def test_polls_that_share_a_scan_leave_no_gap(self):
+        for second in range(0, 40, 10):
+            shared = scan(second, {"q": second})
+            for _ in range(3):
+                self.recorder.record(shared, START + second)
+        self.assertEqual(self.state(30), (1, 30, True))
+
+    def test_a_queue_that_the_scans_leave_out_is_unknown(self):
+        for second in range(0, 50, 10):
+            counts = {"busy": 100 * second, "listed": min(second, 10)}
+            if second != 20:
+                counts["q"] = second
+            self.recorder.record(scan(second, counts, unlisted=1), START + second)
+        self.assertEqual(self.plot(39, name=b"q")["in"][-4:], [1, None, None, 1])
+        self.assertEqual(self.plot(39, name=b"listed")["in"][-4:], [1, 0, 0, 0])
+        self.assertEqual(set(self.plot(39, name=b"never listed")["ready"]), {None})
+
+    def test_a_queue_that_has_lost_its_slot_is_unknown(self):
+        self.poll(0, 0)
+        self.poll(10, 10)
+        counts = {"q": 10} | {str(number): 1 for number in range(SLOTS)}
+        for second in (20, 30, 40):
+            self.recorder.record(scan(second, counts), START + second)
+        self.assertEqual(self.plot(39, name=b"q")["in"][-4:], [None, None, None, 0])
 
 
 if __name__ == "__main__":

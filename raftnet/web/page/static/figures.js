@@ -1,14 +1,31 @@
 // The figures at the top of a queue's view, and their parts that the table of queues shares.
 
+import {isLed} from "./ask.js";
 import {h} from "./dom.js";
 import {duration, figure, moment, rate} from "./text.js";
 
+const CURRENT_S = 30; // data is reloaded well within this time
 const POOLS = {
   idle: "Consumers are waiting for a message",
   busy: "Consumers hold messages, and none is waiting for more",
   active: "Consumers have taken messages within the last minute",
   none: "Messages are ready, but no consumer is taking them",
 };
+
+// Returns whether data that was loaded at `time` describes the present.
+export const isCurrent = (moment, time) =>
+  isLed(moment) && moment.findings[0].kind !== "lost" && moment.time - time < CURRENT_S;
+
+// A queue's last known counts stay on the screen, but its other figures claim to describe the
+// present.
+export const withoutRates = queue => ({
+  ...queue,
+  in: null,
+  out: null,
+  failing: null,
+  pool: null,
+  oldest_ready_ms: null,
+});
 
 // The state of a queue's consumers. The Workers view counts them: a pool may wait several times.
 export function consumers({pool}) {
@@ -33,6 +50,7 @@ export const aboutTotals = ({totals_since: since}, hasCelery) =>
   h(
     "p",
     {class: "about totals"},
+    "In/s includes dead letters and redrives. ",
     "Failed counts attempts: nacks, rejects and expired leases. Totals are since ",
     since
       ? `the leader's process started (${moment(since).slice(0, -3)}) or installed a snapshot.`
@@ -40,7 +58,8 @@ export const aboutTotals = ({totals_since: since}, hasCelery) =>
     hasCelery && " Celery also acknowledges tasks that fail or retry. The Tasks view counts those.",
   );
 
-export function figures(data, hasGroups) {
+export function figures(queue, hasGroups, isLive) {
+  const data = isLive ? queue : withoutRates(queue);
   const shown = [
     ["ready", h("a", {href: `#/queues/${data.path}/ready`}, figure(data.ready))],
     ["oldest ready", oldest(data)],

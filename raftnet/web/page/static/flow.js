@@ -3,7 +3,7 @@
 import {h} from "./dom.js";
 import {plots} from "./plot.js";
 import {PlotFeed} from "./plotfeed.js";
-import {figure, number, rate} from "./text.js";
+import {figure, number, rate, moment as timeText} from "./text.js";
 
 const STATES = [
   {field: "ready", title: "ready"},
@@ -33,12 +33,14 @@ function stateTotals(totals) {
 
 function chart(data) {
   const lines = LINES.map(({field, name}) => ({name, values: data[field]}));
-  return plots(data, [{title: "Per second", format: rate, lines}]);
+  return plots(data, [{title: "Per second", summary: "average", format: rate, lines}]);
 }
 
 function periodTotals(data, hasCelery) {
   const isUnknown = data.ready.every(value => value === null);
   if (isUnknown) return null;
+  const {since, is_complete: isComplete} = data.totals;
+  const period = since ? `Since ${timeText(Math.ceil(since))}` : "In this period";
   const sums = LINES.map(({field, name}) => `${number(data.totals[field])} ${name}`);
   const celery = [
     " Celery's failed tasks count as finished here: see ",
@@ -48,8 +50,9 @@ function periodTotals(data, hasCelery) {
   return h(
     "p",
     {class: "about period"},
-    h("b", {}, `In this period: ${sums.join(", ")}.`),
-    " Finished means acknowledged or dequeued.",
+    h("b", {}, `${period}: ${sums.join(", ")}.`),
+    !isComplete && [" ", h("strong", {}, "Incomplete: some traffic was not measured.")],
+    " Dead letters and redrives are not enqueues. Finished means acknowledged or dequeued.",
     hasCelery && celery,
   );
 }
@@ -69,8 +72,9 @@ export class Flow {
     this.#past.end();
   }
 
-  draw({totals, shard, has_celery: hasCelery}) {
-    const {data} = this.#past;
+  draw(moment) {
+    const {totals, shard, has_celery: hasCelery} = moment;
+    const data = this.#past.dataAt(moment);
     const title = shard ? `Messages in shard ${shard} only` : "Messages in all queues";
     return h(
       "section",

@@ -1,11 +1,13 @@
-// Line charts over time, drawn as SVG. The caption names each line and shows its latest value.
+// Line charts over time, drawn as SVG. The caption names each line and shows its current value.
 //
-// A `period` is {start, step}: the time of the first point, and the seconds between two points.
-// A `chart` is {title, format, lines}, where `format` turns a value into text. A line is
+// A `period` is {start, step, current}: the time of the first point, the seconds between two points,
+// and the index of the point that shows the present, or null.
+// A `chart` is {title, summary, format, lines}. `summary` says what a point shows of its step, such
+// as the "average", and `format` turns a value into text. A line is
 // {name, values}, with null for an unknown value. The first line is drawn strongest.
 
 import {draw, h} from "./dom.js";
-import {clock, moment, number, rate} from "./text.js";
+import {clock, duration, moment, number, rate} from "./text.js";
 
 const WIDTH = 600;
 const HEIGHT = 120;
@@ -23,18 +25,21 @@ const MARKER_KEYS = {
 // marker while a chart has the pointer or the focus.
 let markerOffset = 0;
 
-const isKnown = value => value !== null;
+const isKnown = value => value !== null && value !== undefined;
 const clamp = (index, last) => Math.max(0, Math.min(last, Math.round(index)));
 const lastIndex = chart => chart.lines[0].values.length - 1;
 
-// Returns the SVG path of a line, with a gap for each unknown value.
-function linePath(values, maximum, width, height) {
+// Returns the SVG path of a line, with a gap for each unknown value. A value between two gaps is
+// drawn `loneWidth` wide.
+function linePath(values, maximum, width, height, loneWidth = width / 150) {
   const step = width / Math.max(1, values.length - 1);
   const segments = values.map((value, at) => {
     if (!isKnown(value)) return "";
-    const command = at > 0 && isKnown(values[at - 1]) ? "L" : "M";
     const rise = 1 + (value / maximum) * (height - 2);
-    return `${command}${(at * step).toFixed(1)} ${(height - rise).toFixed(1)}`;
+    const position = `${(at * step).toFixed(1)} ${(height - rise).toFixed(1)}`;
+    if (isKnown(values[at - 1])) return `L${position}`;
+    if (isKnown(values[at + 1])) return `M${position}`;
+    return `M${position}m${-loneWidth / 2} 0h${loneWidth}`;
   });
   return segments.join("");
 }
@@ -74,15 +79,16 @@ const legendEntry = (text, lineIndex) =>
     text,
   );
 
-function caption({title, format, lines}) {
-  const latest = lines.map(({name, values}) => `${name} ${format(values.findLast(isKnown))}`);
-  return h("figcaption", {}, h("b", {}, title), latest.map(legendEntry));
+function caption({step, current}, {title, summary, format, lines}) {
+  const entries = lines.map(({name, values}) => `${name} ${format(values[current])}`);
+  const about = h("span", {class: "summary"}, `${duration(step)} ${summary}`);
+  return h("figcaption", {}, h("b", {}, title), entries.map(legendEntry), about);
 }
 
 function markerDot(values, maximum, marked) {
   const onlyMarked = values.map((value, at) => (at === marked ? value : null));
-  const position = linePath(onlyMarked, maximum, WIDTH, HEIGHT);
-  return position !== "" && h("path", {class: "marker dot", d: `${position}h0`});
+  const position = linePath(onlyMarked, maximum, WIDTH, HEIGHT, 0);
+  return position !== "" && h("path", {class: "marker dot", d: position});
 }
 
 function drawing(chart, maximum, marked) {
@@ -104,14 +110,17 @@ function timeOfPoint({start, step}, index) {
   return step < 60 ? time : time.slice(0, -3);
 }
 
-const timeAxis = ({start, step}, last, isEmpty) =>
-  h(
-    "div",
-    {class: "times"},
-    h("span", {}, clock(start).slice(0, 5)),
-    isEmpty && h("span", {}, "No data for this period yet."),
-    h("span", {}, clock(start + step * last).slice(0, 5)),
-  );
+const day = seconds =>
+  new Date(seconds * 1000).toLocaleDateString("en-GB", {day: "numeric", month: "short"});
+
+// Names the days if the axis is longer than half a day, or includes a midnight.
+function timeAxis({start, step}, last, isEmpty) {
+  const end = start + step * last;
+  const hasDays = end - start > 12 * 3600 || day(start) !== day(end);
+  const label = time => h("span", {}, hasDays && `${day(time)}, `, clock(time).slice(0, 5));
+  const note = isEmpty && h("span", {}, "No data for this period.");
+  return h("div", {class: "times"}, label(start), note, label(end));
+}
 
 function plot(period, chart, handlers) {
   const {title, format, lines} = chart;
@@ -124,7 +133,7 @@ function plot(period, chart, handlers) {
   return h(
     "figure",
     {class: "plot"},
-    caption(chart),
+    caption(period, chart),
     h(
       "div",
       {
@@ -183,18 +192,18 @@ export function plots(period, charts) {
 }
 
 // The backlog and the throughput of one queue, or of all queues.
-export function pastPlots(data, hasFailures = true) {
+export function pastPlots(data, {hasFailures = true, inName = "in"}) {
   const backlog = [
     {name: "ready", values: data.ready},
     {name: "running", values: data.leased},
   ];
   const rates = [
-    {name: "in", values: data.in},
+    {name: inName, values: data.in},
     {name: "acknowledged", values: data.out},
   ];
   if (hasFailures) rates.push({name: "failed", values: data.failed});
   return plots(data, [
-    {title: "Messages", format: number, lines: backlog},
-    {title: "Per second", format: rate, lines: rates},
+    {title: "Messages", summary: "peak", format: number, lines: backlog},
+    {title: "Per second", summary: "average", format: rate, lines: rates},
   ]);
 }

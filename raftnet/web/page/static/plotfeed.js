@@ -2,6 +2,7 @@
 
 import {feed} from "./ask.js";
 import {h} from "./dom.js";
+import {isCurrent} from "./figures.js";
 
 const RELOAD_S = 3; // the points of a chart are at least 10 s apart
 const RANGES = [
@@ -16,6 +17,7 @@ export class PlotFeed {
   #range = RANGES[0];
   #feed;
   #reloadTime; // by the web process's clock
+  #term;
 
   constructor(route, redraw) {
     this.#route = route;
@@ -23,14 +25,19 @@ export class PlotFeed {
     this.#feed = feed(this.#url(), redraw);
   }
 
-  // The latest response, or null before the first.
-  get data() {
-    return this.#feed.data;
+  // Returns the latest response, or null before the first. If the moment shows that the response is
+  // outdated, it has no current point, and its totals lack the time since then.
+  dataAt(moment) {
+    const {data} = this.#feed;
+    if (!data || isCurrent(moment, data.time)) return data;
+    return {...data, current: null, totals: {...data.totals, is_complete: false}};
   }
 
-  look({time}) {
+  look({time, term}) {
     this.#reloadTime ??= time;
-    if (Math.abs(time - this.#reloadTime) < RELOAD_S) return;
+    this.#term ??= term;
+    if (term === this.#term && Math.abs(time - this.#reloadTime) < RELOAD_S) return;
+    this.#term = term;
     this.#reloadTime = time;
     this.#feed.again();
   }

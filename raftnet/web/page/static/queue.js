@@ -4,7 +4,7 @@ import {feed, outdated} from "./ask.js";
 import {deleteButton, deletionNote} from "./deletion.js";
 import {h} from "./dom.js";
 import {enqueueForm} from "./enqueueform.js";
-import {figures} from "./figures.js";
+import {figures, isCurrent} from "./figures.js";
 import {JobLists, limits} from "./jobs.js";
 import {errorAlert, loading} from "./parts.js";
 import {pauseButton, pausedNote} from "./pausing.js";
@@ -73,13 +73,13 @@ class QueueView {
     return [
       heading,
       pausedNote(queue),
-      figures(queue, this.#hasGroups),
+      figures(queue, this.#hasGroups, !error && isCurrent(moment, queue.now)),
       limits(queue),
       this.#messages.draw(queue, moment.time, canAct),
       // Celery reads only the messages that it has published.
       !queue.celery && enqueueForm(queue, canAct, this.#details.again),
       this.#lists.draw(queue),
-      this.#drawHistory(queue),
+      this.#drawHistory(queue, moment),
       this.#settings.draw(queue, canAct, this.#details.again),
       this.#drawDangerZone(queue, canAct),
     ];
@@ -116,13 +116,14 @@ class QueueView {
     );
   }
 
-  #drawHistory(queue) {
-    if (!this.#past.data) return null;
+  #drawHistory(queue, moment) {
+    const past = this.#past.dataAt(moment);
+    if (!past) return null;
     return h(
       "section",
       {key: "plots"},
       h("div", {class: "tools"}, h("h2", {}, "History"), this.#past.drawRanges()),
-      pastPlots(this.#past.data, !queue.celery),
+      pastPlots(past, {hasFailures: !queue.celery}),
     );
   }
 }

@@ -66,6 +66,7 @@ export const COLUMNS = [
   {
     field: "in",
     title: "In/s",
+    hint: "Arriving messages per second, including dead letters and redrives",
     show: queue => figure(queue.in, rate(queue.in)),
     isUnsorted: true,
   },

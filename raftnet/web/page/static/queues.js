@@ -38,11 +38,14 @@ export function open(_, redraw) {
       table.end();
       past.end();
     },
-    draw: moment => [
-      h("div", {class: "tools"}, h("h1", {}, "Queues"), past.drawRanges()),
-      past.data && pastPlots(past.data),
-      table.draw(moment),
-      openForm(),
-    ],
+    draw(moment) {
+      const data = past.dataAt(moment);
+      return [
+        h("div", {class: "tools"}, h("h1", {}, "Queues"), past.drawRanges()),
+        data && pastPlots(data, {inName: "enqueued"}),
+        table.draw(moment),
+        openForm(),
+      ];
+    },
   };
 }

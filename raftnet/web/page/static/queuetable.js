@@ -3,7 +3,7 @@
 import {outdated} from "./ask.js";
 import {command} from "./command.js";
 import {h} from "./dom.js";
-import {aboutTotals} from "./figures.js";
+import {aboutTotals, isCurrent, withoutRates} from "./figures.js";
 import {PagedFeed} from "./pagedfeed.js";
 import {errorAlert, loading} from "./parts.js";
 import {COLUMNS, cell} from "./queuecolumns.js";
@@ -23,6 +23,11 @@ function inSteadyOrder(queues, table) {
   const positions = new Map([...body.children].map((each, at) => [each.drawn.props.key, at]));
   const position = queue => positions.get(queue.path) ?? positions.size;
   return [...queues].sort((a, b) => position(a) - position(b));
+}
+
+function shownAt(moment, data, error) {
+  if (!error && isCurrent(moment, data.time)) return data;
+  return {...data, queues: data.queues.map(withoutRates)};
 }
 
 function noQueuesYet() {
@@ -69,7 +74,7 @@ export class QueueTable {
       this.#drawTools(data),
       errorAlert(error),
       data && !error && outdated(moment, data.time),
-      data ? this.#drawContent(data) : !error && loading(),
+      data ? this.#drawContent(shownAt(moment, data, error)) : !error && loading(),
     );
   }
 
