@@ -24,7 +24,7 @@ _SEARCHED_MAX = 5_000  # the most entries that are examined for one response
 _LINES_MAX = 20  # shown per entry
 _SEARCH_LIMITS_HINT = (
     f"The search covers only the first {MESSAGE_BYTES_SHOWN} bytes of each message "
-    f"or value, and the first {MESSAGES_SHOWN} messages of each command."
+    f"or value, and the first {MESSAGES_SHOWN} messages or operations of each command."
 )
 
 

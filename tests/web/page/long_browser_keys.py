@@ -64,10 +64,10 @@ class KeysTest(unittest.TestCase):
 
     def test_save_changes_only_the_typed_character(self):
         for key, value, shown, saved in (
-            ("mixed", "a\r\nb\nc\r", "a␍\nb\nc␍", "!a\r\nb\nc\r"),
-            ("lone", "a\rb", "a␍b", "!a\rb"),
+            ("mixed", "a\r\nb\nc\r", "a↵\nb\nc↵", "!a\r\nb\nc\r"),
+            ("lone", "a\rb", "a↵b", "!a\rb"),
             ("bom", "\ufeffa\n", "a\n", "\ufeff!a\n"),
-            ("sign", "␍\n", "␍\n", "!␍\n"),
+            ("sign", "↵\n", "↵\n", "!↵\n"),
         ):
             self.edit(key, value, shown)
             self.page.run(f"{VALUE}.focus(); {VALUE}.setSelectionRange(0, 0)")
@@ -79,7 +79,7 @@ class KeysTest(unittest.TestCase):
     def test_values_that_an_edit_could_damage_are_only_shown(self):
         for key, value, shown in (
             ("controls", b"\x08\x01\x0d\x00", r"\x08\x01\x0d\x00"),
-            ("ambiguous", "\r␍", r"\x0d␍"),
+            ("ambiguous", "\r↵", r"\x0d↵"),
         ):
             self.edit(key, value, shown)
             self.assertTrue(self.page.run(f"{VALUE}.readOnly"))

@@ -287,7 +287,7 @@ class QuestionsTest(unittest.TestCase):
             found = self.get(f"page/keys?in={path}")
             folders, keys = found["folders"], found["keys"]
             while found["more"] is not None:
-                found = self.get(f"page/keys?in={path}&after={found['more']}")
+                found = self.get(f"page/keys?in={path}&after={quote(found['more'])}")
                 folders, keys = folders + found["folders"], keys + found["keys"]
             return [each["name"] for each in folders], [each["name"] for each in keys]
 
@@ -305,6 +305,14 @@ class QuestionsTest(unittest.TestCase):
         (key,) = self.get("page/keys?in=b%2F")["keys"]
         self.assertEqual((key["path"], key["text"]), ("b%2F1", "<b/1>"))
 
+    def test_a_full_page_that_ends_in_a_subfolder_is_the_last(self):
+        names = [f"c/{number:02}" for number in range(99)]
+        names += [f"c/z/{number}" for number in range(30)]
+        self.whole.client.execute([{"put": f"b/2/{name}", "value": ""} for name in names])
+        self.addCleanup(self.whole.client.execute, [{"delete": f"b/2/{name}"} for name in names])
+        found = self.get("page/keys?in=b%2F2%2Fc%2F")
+        self.assertEqual((len(found["keys"]), len(found["folders"]), found["more"]), (99, 1, None))
+
     def test_the_log(self):
         client = self.whole.client
         for number in range(60):
@@ -314,13 +322,13 @@ class QuestionsTest(unittest.TestCase):
         self.assertEqual(
             [entry["index"] for entry in found["entries"]], list(range(last, last - 30, -1))
         )
-        self.assertEqual(found["before"], last - 29)
-        older = self.get(f"page/log?limit=5&before={found['before']}")
+        self.assertEqual(found["more"], last - 29)
+        older = self.get(f"page/log?limit=5&after={found['more']}")
         self.assertEqual(older["entries"][0]["index"], last - 30)
         found = self.get("page/log?find=NEEDLE%201&limit=100")
         self.assertIn("only the first 200 bytes of each message", found["searched"])
         self.assertEqual(len(found["entries"]), 11)
-        self.assertIsNone(found["before"])
+        self.assertIsNone(found["more"])
 
     def test_the_log_shows_a_write_of_the_history_in_short(self):
         append(self.whole.client, [record(1), record(2)], queue="recorded")
@@ -334,7 +342,7 @@ class QuestionsTest(unittest.TestCase):
             "page/queues?limit=x",
             "page/queues?order=colour",
             "page/queues?after=x",
-            "page/log?before=-1",
+            "page/log?after=-1",
             f"page/queues/{'x' * 256}",
         ):
             status, found = self.whole.ask(path)

@@ -28,7 +28,7 @@ const folderRow = folder =>
   h(
     "li",
     {key: `/${folder.path}`, class: "folder"},
-    h("a", {href: `#/keys/${folder.path}`}, partName(folder.name), "/"),
+    h("a", {href: `#/keys/${folder.path}`}, partName(`${folder.name}/`)),
   );
 
 // The form only opens the editor. Saving there creates the key.

@@ -2,7 +2,7 @@
 // line feed, and hides control characters, so it cannot hold all values as they are.
 
 const BOM = "\ufeff";
-const CR_SIGN = "\u240d";
+const CR_SIGN = "\u21b5";
 const CONTROL = /(?![\t\n\r])\p{Cc}/u;
 const NOT_CRLF = /\r(?!\n)|(?<!\r)\n/;
 

@@ -38,8 +38,8 @@ class Subfolders(_OfKeys):
     route = "/page/keys"
 
     def prepare(self):
-        self.expected = awkward_names(105)
-        return self.put(f"{name}/{key}".encode() for name in self.expected for key in "ab")
+        self.expected = [f"{name}/" for name in awkward_names(105)]
+        return self.put(f"{name}{key}".encode() for name in self.expected for key in "ab")
 
 
 class FoundKeys(_OfKeys):
