@@ -143,6 +143,10 @@ class FormsTest(unittest.TestCase):
         page.click("text=Save settings")
         page.sees("Not saved: another client has set Time to live: 1h. Save again")
         self.assertEqual(queue.describe().settings["delivery_limit"], 20)
+        second_click = "new MouseEvent('click', {detail: 2, cancelable: true})"
+        self.assertFalse(
+            page.run(f"{page.find('text=Save settings')}.dispatchEvent({second_click})")
+        )
         page.click("text=Save settings")
         page.sees(f"Not saved: ttl: '{MARKUP}' is not a duration")
         self.assertEqual(page.run(self.field("ttl")), MARKUP)

@@ -45,7 +45,7 @@ const aboutSchedules = ({late}) => [
 const LISTS = {
   subscribers: {
     title: "Subscribers",
-    about: () => "This is a topic: new messages go to each of these queues.",
+    about: () => "This is a topic: new messages go to each of these queues, which you can pause.",
     item: link,
   },
   topics: {

@@ -15,6 +15,7 @@ const PURGE = {
   done: "Deleted",
   route: "cancel",
   isFinal: true,
+  effect: "A purge cannot be undone.",
 };
 
 function keptText({celery}) {
@@ -67,7 +68,7 @@ export class Purge {
       url: `page/queues/${queue.path}/ids?tab=unleased`,
       queueName: queue.name,
       noun: "message",
-      description: `Messages that arrive later are kept. ${keptText(queue)}`,
+      description: `${keptText(queue)} Messages that arrive later are kept too.`,
     };
     this.#running = new BulkAction(PURGE, selection, this.#redraw);
     this.#redraw();
@@ -79,8 +80,9 @@ export class Purge {
   async #purgeWhole(queue) {
     const lines = [
       `${number(unleased(queue))} messages will be deleted, and also all messages that arrive ` +
-        "before you confirm. This cannot be undone.",
+        "before you confirm.",
       keptText(queue),
+      PURGE.effect,
       ...caveatsOf(PURGE, [{is_celery: queue.celery}]),
     ];
     const isConfirmed = await sure({

@@ -129,13 +129,19 @@ export class SettingsForm {
   #drawContent() {
     const isUnchanged = this.#edits.size === 0;
     const discard = () => this.#discard();
+    // The second click of a double click would overwrite a conflict before the user has read it.
+    const onclick = event => event.detail > 1 && event.preventDefault();
     return [
       Object.entries(FIELD_GROUPS).map(([title, fields]) => this.#drawGroup(title, fields)),
       this.#error && h("p", {key: "error", class: "error", role: "alert"}, this.#error),
       h(
         "p",
         {class: "buttons"},
-        h("button", {class: "main", disabled: !this.#canAct || isUnchanged}, "Save settings"),
+        h(
+          "button",
+          {class: "main", disabled: !this.#canAct || isUnchanged, onclick},
+          "Save settings",
+        ),
         h("button", {type: "button", disabled: isUnchanged, onclick: discard}, "Discard changes"),
       ),
     ];

@@ -85,7 +85,8 @@ export const visible = text =>
   });
 
 export const pausedMark = ({paused}) =>
-  paused && h("span", {class: "paused", title: "This queue delivers no messages"}, "paused");
+  paused &&
+  h("span", {class: "paused", title: "This queue's own consumers get no messages"}, "paused");
 
 // Browsers take these names for folders, wherever they are in an address.
 export const isUnnameable = text => text === "." || text === "..";
