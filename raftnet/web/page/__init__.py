@@ -15,6 +15,7 @@
     sortedpages.py    the pages of a list that this process holds in memory
     schedules.py, tasks.py    the views that cover every shard
     jobview.py, groups.py     one job with its workflow; a queue's largest groups
+    keyview.py        one key, for its editor
     messagelist.py, deadletters.py, reasons.py    a queue's tabs, and dead letters by reason
 
 Viewing the dashboard changes nothing: its data is read from the leader's own state, which writes no

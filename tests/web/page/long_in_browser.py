@@ -225,7 +225,7 @@ class PageTest(unittest.TestCase):
         page.run(f"""(select => {{ select.value = {follower!r};
                      select.dispatchEvent(new Event('change')); }})(
                      document.querySelector('.editor select'))""")
-        page.wait("document.querySelector('textarea.value').readOnly")
+        page.wait("document.querySelector('textarea.value')?.readOnly")
         page.wait("document.querySelector('textarea.value').value === 'red'")
 
     def test_a_key_that_was_saved_and_deleted_can_be_created_empty(self):

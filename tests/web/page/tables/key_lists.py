@@ -72,3 +72,4 @@ class FoundLogEntries(Listed):
 
     def reveal(self):
         self.page.type("#search", "A+B&after=%41")
+        self.page.sees("The search covers only")
