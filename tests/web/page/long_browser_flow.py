@@ -66,7 +66,11 @@ class FlowTest(unittest.TestCase):
             self.assertRegex(end, r"^\d+ \w+, \d\d:\d\d$")
         self.assertEqual(self.page.errors, [])
 
-    def test_the_tile_of_a_node(self):
+    def test_the_tile_of_a_node_and_the_rates_during_outages(self):
+        self.check_the_tile_of_a_node()
+        self.check_that_no_rate_is_current_during_outages()
+
+    def check_the_tile_of_a_node(self):
         follower = ".tile:not(.leads)"
         self.page.wait(f"/0 entries/.test(document.querySelector('{follower}')?.innerText)")
         vitals = self.figures(f"{follower} dl")
@@ -231,7 +235,7 @@ class FlowTest(unittest.TestCase):
             is_incomplete = self.assert_right_or_incomplete(change.__name__)
         self.assertTrue(is_incomplete, "a restarted node has become the leader")
 
-    def test_no_rate_is_current_without_a_leader_or_without_the_web_process(self):
+    def check_that_no_rate_is_current_during_outages(self):
         self.client.queue("jobs").enqueue("job")
         queue_page = self.browser.open(f"{self.whole.url}#/queues/jobs")
         table_rate = "document.querySelector('td.in')?.innerText"

@@ -8,7 +8,8 @@ import {encode} from "./text.js";
 
 function openNamedQueue(event) {
   event.preventDefault();
-  location.hash = `#/queues/${encode(event.target.elements.queue.value)}`;
+  const name = event.target.elements.queue.value.trim();
+  if (name) location.hash = `#/queues/${encode(name)}`;
 }
 
 const openForm = () =>
