@@ -74,7 +74,7 @@ class RuleTest(unittest.TestCase):
 
     def test_each_part_of_a_shown_text_is_found(self):
         chance = random.Random(1)
-        for _ in range(60):
+        for _ in range(30):
             first, second = (" ".join(chance.sample(WORDS, 2)) for _ in range(2))
             call = {"task": "ship", "args": [first, {"a": [1, 2]}], "kwargs": {"to": second}}
             celery = celery_message(

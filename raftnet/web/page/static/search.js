@@ -86,8 +86,8 @@ export function search(redraw, queues) {
   // A search may read whole queues, so only the user repeats it.
   function age() {
     const onclick = () => restart(run.find, run.skipped, 0);
-    const button = h("button", {class: "plain", onclick}, "Search again");
-    return h("p", {class: "about"}, `Searched at ${clock(run.startedAt)}. `, button);
+    const button = h("button", {class: "plain", onclick}, "Refresh");
+    return h("p", {class: "about"}, `As of ${clock(run.startedAt)}. `, button);
   }
 
   return {

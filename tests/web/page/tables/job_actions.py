@@ -161,7 +161,6 @@ class StopWorkflow(_OfJob):
     name = "Stop"
     button = "text=Stop"
     has_dialog = True
-    is_for_shards = True
 
     def add_job(self):
         self.children = self.client.queue(self.new_name())

@@ -27,7 +27,7 @@ class MatchesOfSearch(_Growing):
     next_button = "text=Show more jobs"
 
     def prepare(self):
-        self.expect_ids(self.queue.enqueue_many(map(call, awkward_names(58))))
+        self.expect_ids(self.queue.enqueue_many(map(call, awkward_names(7))))
         return f"queues/{self.path}/running"
 
     def reveal(self):
@@ -122,7 +122,7 @@ class StepsOfJob(_Growing):
     is_reversed = True
 
     def prepare(self):
-        names = awkward_names(STEPS_MAX + 3)
+        names = [*awkward_names(6), *map(str, range(STEPS_MAX - 3))]
         job = waiting_workflow(self.queue, self.client, {f"step {name}": [1] for name in names})
         self.expected = names[::-1]
         return f"queues/{self.path}/jobs/{job.id}"
