@@ -5,7 +5,7 @@ remembers the consumers of its earlier reads for a while. Worker pools and Celer
 report their own state in their *figures*.
 
 All dashboards share one survey. Each refresh reads a bounded number of leases and waits of the
-busiest queues. If there are more, it also takes one step of a sweep through the others. After a
+busiest queues. If there are more, it also continues a sweep through the others. After a
 slow refresh, the next one starts later. `stream.report` is the newest poll of the cluster.
 """
 
@@ -29,6 +29,7 @@ REMEMBERED_S = 30  # how long an unseen consumer stays in the view, unless it ha
 _JUST_ENDED_S = 3  # a shorter job without a lease has probably ended since its report
 _CONTACT_S = 3  # a consumer's last contact is unknown if it held an older lease
 _REMEMBERED_MAX = 10_000  # pairs of a consumer and a queue
+_FIRST_ROUND_STEPS = 4  # of the sweep in one refresh, while the user waits for the whole list
 _FRESH_S = 0.9  # a little less than the time between two requests of a dashboard
 _PAUSE_FACTOR = 10  # the pause after a refresh, as a multiple of its duration
 _PAUSE_MAX_S = 10
@@ -103,13 +104,16 @@ class Survey:
     async def _continue_sweep(
         self, stream: Stream, client: AsyncClient, leader: str, whole: set[bytes]
     ) -> dict[bytes, Object]:
-        """Take a step of the sweep, and return the statistics of its queues. `whole` has the queues
+        """Continue the sweep, and return the statistics of its queues. `whole` has the queues
         that were just read completely."""
         sweep = self.sweep
         if sweep is None or time.time() - self.time > REMEMBERED_S:  # no dashboard has asked
             sweep = Sweep()
         self.sweep = None  # if the step fails, other reads of that sweep may still be running
-        await sweep.step(stream.observer, client, leader, whole)
+        for _ in range(_FIRST_ROUND_STEPS):
+            await sweep.step(stream.observer, client, leader, whole)
+            if sweep.is_complete:
+                break
         for name in whole:
             sweep.activities.pop(name, None)
         self.sweep = sweep

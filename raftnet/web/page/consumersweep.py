@@ -38,7 +38,7 @@ class Sweep:
     ) -> None:
         """Continue the round. The queues in `skipped` need not be read."""
         for _ in range(2):  # the survey itself may have read the whole first page
-            if not self._pending:
+            if len(self._pending) < reads.QUEUES_MAX:
                 await self._list_queues(observer, skipped)
         await asyncio.gather(*(self._read(client, leader, name) for name in self._next_batch()))
         if not self._pending and not self._last_queues:

@@ -241,7 +241,9 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
             await self.wait_at(queue.name, queue.lease(600, wait_s=60, consumer=name))
         limits = {"QUEUES_MAX": 1, "READ_MAX": 10, "QUEUE_READ_MAX": 10}
         self.enterContext(mock.patch.multiple(consumerreads, **limits))
-        self.enterContext(mock.patch.multiple(consumersurvey, _FRESH_S=0, _PAUSE_MAX_S=0))
+        self.enterContext(
+            mock.patch.multiple(consumersurvey, _FRESH_S=0, _PAUSE_MAX_S=0, _FIRST_ROUND_STEPS=1)
+        )
         read = self.enterContext(
             mock.patch.object(consumerreads, "read_queue", wraps=consumerreads.read_queue)
         )

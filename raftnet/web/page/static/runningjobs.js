@@ -47,7 +47,7 @@ const jobRow = (job, canAct) => ({
     [name(job.pool), job.celery && h("p", {class: "about"}, name(visible(job.celery)))],
     [timeOf(job), job.attempt > 1 && `, attempt ${job.attempt}`],
     job.progress && h("code", {dir: "auto"}, visible(job.progress)),
-    !job.celery && stopButton(job, canAct),
+    STOP.works(job) && stopButton(job, canAct),
   ],
 });
 
