@@ -99,7 +99,7 @@ class Survey:
             self.sweep = None
         self.rates = rates
         self.statistics = statistics
-        self.note(now, readings, stream.report and stream.report.look.figures)
+        self.note(now, readings, stream.report.look.figures if stream.report else None)
 
     async def _continue_sweep(
         self, stream: Stream, client: AsyncClient, leader: str, whole: set[bytes]
@@ -164,7 +164,7 @@ class Survey:
         self.consumers = dict(consumers)
 
     def _add_pools(self, consumers: Activities) -> None:
-        """Note the pools in the figures, and list those that have not exited in all their queues."""
+        """Note the pools in the figures, and list each in its queues unless it has exited."""
         # A restarted container has the name of its predecessor, so the newest pool counts.
         oldest_first = sorted(self.figures.pools(), key=lambda pool: -pool.age_s)
         self._pools = {Consumer("named", pool.name.encode()): pool for pool in oldest_first}
@@ -220,7 +220,7 @@ class Survey:
 
     def last_contact(self, consumer: Consumer) -> float | None:
         """Return the Unix time of a consumer's last report, wait or delivery. Return None if it has
-        no figures and held a lease for a while after that, because it may have been alive or not."""
+        no figures and held a lease for a while after that, because it may have been alive then."""
         activities = self.consumers[consumer].values()
         contact = max(activity.contact for activity in activities)
         if consumer in self._pools:
@@ -231,7 +231,7 @@ class Survey:
 
 
 def _add_swept(consumers: Activities, sweep: Sweep) -> None:
-    """Add the sweep's activities. They also complete the counts of a queue that was read in part."""
+    """Add the sweep's activities. They also complete the counts of a partly read queue."""
     for queue, activities in sweep.activities.items():
         for consumer, swept in activities.items():
             activity = consumers[consumer].get(queue, swept)

@@ -11,6 +11,7 @@ import unittest
 
 from tests.support import launch
 from tests.web.page.browser import MISSING, PROGRAM, Browser
+from tests.web.page.pools import publish
 from tests.web.page.whole import Whole
 
 MARKUP = "<img src=x onerror=alert(1)>"
@@ -102,6 +103,26 @@ class FormsTest(unittest.TestCase):
         page.sees("No matching consumers.")
         page.type("#search", "MAIL")
         page.sees("60 min, long-running")
+
+    def test_a_pool_is_killed_while_the_pointer_is_on_its_job(self):
+        queue = self.client.queue("killed")
+        self.addCleanup(queue.purge, leased=True)
+        job = (queue.enqueue("x"), "export", 60)
+        queue.lease(3_600, consumer="lost:1")
+        publish(self, self.client, "killed", "lost:1", running=[job])
+        page = self.open("tasks")
+        stop = f"[aria-label='Stop: job {job[0]}']"
+        page.wait_enabled(stop)
+        # Pin the table, because a note that appears above it would move it from under the pointer.
+        page.run("document.querySelector('.running-list').style = 'position: fixed; top: 400px'")
+        box = page.run(f"{page.find(stop)}.getBoundingClientRect().toJSON()")
+        page.call("Input.dispatchMouseEvent", type="mouseMoved", x=box["x"], y=box["y"] + 5)
+        page.wait("document.querySelector('.running-jobs tbody:hover')")
+        publish(self, self.client, "killed", "lost:1", age_s=600, next_s=6, running=[job])
+        page.wait_disabled(stop)
+        page.sees("The latest figures of 1 pool (lost:1) are missing")
+        page.click("text=Workers")
+        page.wait(rf"/^lost:1\s+Silent[^]*Last reported 1\d min ago[^]*#{job[0]}\s/.test({ROW})")
 
     def test_going_back_to_a_tab_keeps_the_focus_and_the_position(self):
         page = self.open("queues/tabbed/ready", 390)
