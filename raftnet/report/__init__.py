@@ -1,6 +1,7 @@
 """Results and the cluster's state as text and JSON, for the command line and the web process.
 
 - rollcall.py: asks all nodes.
+- absences.py: times the members that do not respond.
 - kinds.py: every kind of finding.
 - backlogs.py: reads which queues are stalled.
 - storedcalls.py: shows a message as a call.

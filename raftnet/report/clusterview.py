@@ -37,6 +37,7 @@ class Look(NamedTuple):
     figures: Figures | None = None              # of worker pools, if they were read
     backlogs: Backlogs = Backlogs()             # likewise
     baselines: dict[str, Statistics] = {}       # a few minutes older than `statistics`, if known
+    absent_ms: dict[int, float] = {}            # by node id; see absences.py
 
     @property
     def answered(self) -> dict[str, NodeStatus]:
@@ -144,6 +145,28 @@ class ClusterView:
         """What is known of a member that does not run."""
         return f"{self.reason(member.address)}, no response {self.outage(member)}"
 
+    def is_vouched_for(self, member: MemberStatus) -> bool:
+        """Whether the leader has heard a member after this client began to miss it."""
+        # A new leader counts every member as just heard, so only progress proves a reply.
+        has_replied = bool(member.match_index or member.snapshot_bytes)
+        return has_replied and member.silent_ms < self.look.absent_ms.get(member.node_id, 0)
+
+    def doubt_about(self, voter: MemberStatus) -> str:
+        """Return why the leader cannot count on a voter to store a write, or "" if it can."""
+        status = self.nodes.get(voter.node_id)
+        if voter.node_id == self.leader.node_id:
+            return ""
+        if not voter.reachable:
+            return "does not respond to the leader"
+        if voter.snapshot_size:
+            return "is receiving a snapshot"
+        if status is None:
+            is_alive = self.is_vouched_for(voter) or self.refuses(voter.address)
+            return "" if is_alive else "has stopped responding"
+        if status.term != self.leader.term:
+            return f"is in term {status.term}"
+        return "" if status.leader else "does not follow it"
+
     def refuses(self, address: str) -> bool:
         """Whether a node runs there and does not accept this client's credential."""
         return isinstance(self.look.found.get(address), Refusal)
@@ -172,11 +195,26 @@ class ClusterView:
         return [member for member in self.voters if member.reachable]
 
     @property
+    def confirmed_voters(self) -> list[MemberStatus]:
+        """The voters that are known to follow the leader now; none without a leader."""
+        return [voter for voter in self.voters if self.leader and not self.doubt_about(voter)]
+
+    @property
+    def has_quorum(self) -> bool:
+        """Whether a leader and a quorum are confirmed. No verdict of health goes without that."""
+        return self.leader is not None and len(self.confirmed_voters) >= self.needed
+
+    @property
     def missed_from_here(self) -> list[MemberStatus]:
         """The members that the leader counts as reachable, and that do not answer this client."""
         return [member for member in (self.members if self.leader else ())
                 if member.reachable and member.node_id not in self.nodes
                 and not isinstance(self.look.found.get(member.address), NodeStatus | Refusal)]
+
+    @property
+    def suspects(self) -> list[MemberStatus]:
+        """The members that may have died: the leader gives one up only after a timeout."""
+        return [member for member in self.missed_from_here if not self.is_vouched_for(member)]
 
     @property
     def contact(self) -> str:

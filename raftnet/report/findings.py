@@ -20,7 +20,7 @@ from raftnet.report.securing import with_secret
 from raftnet.report.damagefindings import nodes_with
 from raftnet.report.diskfindings import nodes_low_on_disk
 from raftnet.report.statusview import duration
-from raftnet.wire.requests import UNKNOWN_AGE, MemberStatus, NodeStatus
+from raftnet.wire.requests import MemberStatus, NodeStatus
 from raftnet.wire.text.limits import (DISK, SHORT_DISK, SHORT_DISK_ADVICE, SHORT_DISK_COLUMNS,
                                       is_shared, limit_advice, limit_text, near_limits,
                                       short_disk_text)
@@ -303,7 +303,7 @@ def _place(view: ClusterView) -> tuple:
 def learners(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Learners that do not catch up, or have and are not promoted."""
     for member in now.members if now.leader else ():
-        if member.voter or not member.reachable or member.snapshot_size:
+        if member.voter or not member.reachable or member.snapshot_size or member in now.suspects:
             continue                            # silent ones: unheard(); and installs()
         behind = now.leader.last_index - member.match_index
         earlier = _earlier(before, member, now)
@@ -331,7 +331,7 @@ def behind(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Voters that are heard and lag behind the leader."""
     for member in now.voters if now.leader else ():
         if (not member.reachable or member.node_id == now.leader.node_id or member.snapshot_size
-                or _has_no_room(member, now)):
+                or _has_no_room(member, now) or member in now.suspects):
             continue
         missing = now.leader.commit_index - member.match_index
         earlier = _earlier(before, member, now)
@@ -416,16 +416,19 @@ def tolerance(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]
 
 
 def unanswered(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
-    """Nodes that this client cannot reach, without harm to the cluster."""
+    """Nodes that this client cannot reach, although the leader has not given them up."""
     if now.view is None:
         return
     members = {member.address for member in now.members}
     for member in now.missed_from_here:
-        heard = ("the leader considers it reachable" if member.silent_ms == UNKNOWN_AGE else
-                 f"it responded to the leader {duration(member.silent_ms)} ago")
-        yield Finding("not_reached_from_here", f"{member.address} does not respond to this client "
-                      f"({now.reason(member.address)}), but {heard}", "If this persists, check the "
-                      "network between this machine and the node", False, member.address)
+        text = f"{member.address} does not respond to this client ({now.reason(member.address)})"
+        if now.is_vouched_for(member):
+            yield Finding("not_reached_from_here", f"{text}, but it responded to the leader "
+                          f"{duration(member.silent_ms)} ago", "If this persists, check the "
+                          "network between this machine and the node", False, member.address)
+        else:
+            yield Finding("may_have_failed", f"{text}, and the leader has not heard from it since",
+                          "Check whether the node is running", address=member.address)
     if ",".join(now.look.servers) == SERVERS_DEFAULT:       # the user has no list to correct
         return
     for address in now.look.servers:

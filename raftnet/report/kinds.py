@@ -24,6 +24,7 @@ class Kind(NamedTuple):
 KINDS = {
     "all_well": Kind(WELL, "All is well."),
     "nobody_answers": Kind(NOW, "No node is reachable."),
+    "no_cluster": Kind(NOW, "No member of a cluster is reachable.", needs_text=True),
     "several_clusters": Kind(NOW, "The servers belong to different clusters."),
     "states_differ": Kind(NOW, "Two nodes hold different data."),
     "one_node_twice": Kind(NOW, "Two processes claim to be the same node."),
@@ -32,6 +33,7 @@ KINDS = {
     "quorum_lost": Kind(NOW, "Too many nodes have lost their data: no leader can be elected."),
     "no_quorum": Kind(NOW, "No quorum: too few nodes are running to accept writes."),
     "no_leader": Kind(NOW, "The cluster has no leader."),
+    "quorum_unconfirmed": Kind(NOW, "The leader may have lost its quorum.", needs_text=True),
     "leader_unreachable": Kind(NOW, "The web process cannot reach the leader {}."),
     "lone_founder": Kind(SOON, "{} has created a separate cluster."),
     "other_cluster": Kind(SOON, "{} belongs to a different cluster."),
@@ -40,6 +42,7 @@ KINDS = {
     "emptied": Kind(SOON, "{} has lost its data and is running as a new node."),
     "not_heard_by_leader": Kind(SOON, "The leader cannot reach {}."),
     "not_heard": Kind(SOON, "{} is unreachable."),
+    "may_have_failed": Kind(SOON, "{} is not responding."),
     "heals": Kind(SOON, "{} is recovering from damaged files."),
     "repairing": Kind(SOON, "{} is repairing damaged pages."),
     "repair_stuck": Kind(NOW, "{} has damaged messages, and finds no good copy."),

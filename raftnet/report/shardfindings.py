@@ -33,7 +33,7 @@ PARCEL_S = 10  # a parcel is older only if something is wrong
 SYNC = "Run `raftnet shards sync`"
 _MOVER = "mover: "  # in a node's note, this precedes the last error of the process that moves slots
 # These kinds of finding mean that a shard is down.
-_DOWN = ("nobody_answers", "no_quorum", "quorum_lost", "shard_replaced")
+_DOWN = ("nobody_answers", "no_cluster", "no_quorum", "quorum_lost", "shard_replaced")
 
 
 # --- one shard

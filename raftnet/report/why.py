@@ -151,8 +151,9 @@ def reason_in(error: RaftnetError, address: str) -> str:
 
 
 def explain(look: Look, earlier: Look | None = None, has_run: bool = False) -> list[Finding]:
-    """Return the findings, the most important first, or one that says all is well. With `has_run`
-    the caller has seen these nodes running, so no new cluster is advised."""
+    """Return the findings, the most important first, or one that says all is well, which needs a
+    leader and a quorum. With `has_run` the caller has seen these nodes running, so no new cluster
+    is advised."""
     now = ClusterView(look)
     before = ClusterView(earlier) if earlier is not None else None
     if retired := shardfindings.retired(now):
@@ -163,7 +164,11 @@ def explain(look: Look, earlier: Look | None = None, has_run: bool = False) -> l
         return [replaced]
     findings = [finding for rule in _RULES for finding in rule(now, before)]
     findings.sort(key=lambda finding: not finding.wrong)        # stable: the rules' order stays
-    if not any(finding.wrong for finding in findings):
+    has_problem = any(finding.wrong for finding in findings)
+    if not has_problem and not now.has_quorum:      # health is never the default of the rules
+        findings.insert(0, Finding("no_leader", "no leader with a quorum responds to this client",
+                                   "Check the other findings, and the nodes' logs"))
+    elif not has_problem:
         well = _all_well(now)
         leading = [finding.kind for finding in findings if finding.kind in LEADING]
         if "slow_syncs" in leading:
@@ -172,12 +177,6 @@ def explain(look: Look, earlier: Look | None = None, has_run: bool = False) -> l
             well.text = well.text.replace("all is well", "the cluster itself is healthy")
         findings.insert(len(leading), well)
     return shardfindings.of_shard(look.shard, findings)
-
-
-def may_have_died(look: Look, since_s: float) -> bool:
-    """Whether the leader still counts a member that does not answer, and that it has not heard in
-    the last `since_s` seconds. It gives a dead one up only after an election timeout."""
-    return any(member.silent_ms >= 1000 * since_s for member in ClusterView(look).missed_from_here)
 
 
 def _nobody(look: Look, has_run: bool) -> Finding:
@@ -192,8 +191,6 @@ def _nobody(look: Look, has_run: bool) -> Finding:
 
 def _all_well(now: ClusterView) -> Finding:
     leader = now.leader
-    if leader is None:
-        return Finding("all_well", "all is well: no problem was found", wrong=False)
     return Finding("all_well", f"all is well: {leader.address} is the leader in term {leader.term}"
                    f", {findings.reachable_text(now)}, {leader.commit_index:,} entries are "
                    "committed", wrong=False, address=leader.address)
@@ -233,6 +230,24 @@ def _same_identity(now: ClusterView, before: ClusterView | None) -> Iterator[Fin
                           f"be the same node {node_id:016x}: one uses a copy of the other's data "
                           "directory", "Stop the copy. To run it as a separate node, start it with "
                           "a new data directory and --join", address=addresses[-1])
+
+
+def _no_cluster(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
+    """Report that only nodes outside any cluster respond. Founding and healing have own rules."""
+    answered = now.look.answered
+    is_founding = any(status.role == "founding" for status in answered.values())
+    if now.view is not None or is_founding or findings.healing_nodes(now):
+        return
+    states = []
+    for address in now.look.found:
+        if address in answered:
+            said = f" ({now.look.said[address]})" if address in now.look.said else ""
+            states.append(f"{address} is running but is not a member{said}")
+        else:
+            states.append(f"{address} does not respond ({now.reason(address)})")
+    yield Finding("no_cluster", f"no member of a cluster responds: {'; '.join(states)}",
+                  f"Start each member {AS_BEFORE}, because a new node can only join a running "
+                  "cluster. If the members run elsewhere, pass their addresses with -s")
 
 
 def _founding(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -350,6 +365,19 @@ def _no_leader(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
         yield Finding("no_leader", text, advice)
 
 
+def _unconfirmed_quorum(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
+    """Report a leader that counts a quorum which the other nodes' answers do not bear out."""
+    if now.leader is None or now.has_quorum:
+        return
+    doubts = "; ".join(f"{voter.address} {doubt}" for voter in now.voters
+                       if (doubt := now.doubt_about(voter)))
+    confirmed = findings.voters_are(len(now.confirmed_voters), now)
+    yield Finding("quorum_unconfirmed", f"writes may not be committed: {now.leader.address} is the "
+                  f"leader in term {now.leader.term}, but only {confirmed} known to follow it and "
+                  f"{now.needed} are needed ({doubts})", "If this persists, check these nodes and "
+                  "the network between them")
+
+
 def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Who answers where another was expected."""
     for address, status in now.strangers.items():
@@ -395,7 +423,7 @@ def _strangers(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
 # The rules for the kinds in LEADING come first.
 _RULES = (failing_jobs, old_messages, held_calls, slow_syncs, queue_notes,
           _several_clusters, _digests, _same_identity, securing.refusals,
-          _founding, _no_quorum, _no_leader, shardfindings.own_state, _strangers, damaged_pages,
-          damaged_files, *findings.RULES, low_disks, largest_queues, stuck_schedules,
-          securing.rounds, clockfindings.differing_clocks, clockfindings.expiring_tokens,
-          skipped_ticks)
+          _no_cluster, _founding, _no_quorum, _no_leader, _unconfirmed_quorum,
+          shardfindings.own_state, _strangers, damaged_pages, damaged_files, *findings.RULES,
+          low_disks, largest_queues, stuck_schedules, securing.rounds,
+          clockfindings.differing_clocks, clockfindings.expiring_tokens, skipped_ticks)

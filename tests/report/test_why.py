@@ -29,6 +29,7 @@ class Play:
         self.statuses: dict[str, NodeStatus | str] = {}
         self.said: dict[str, str] = {}
         self.memory: dict[str, MemoryUse] = {}
+        self.absent_ms: dict[int, float] = {}
         self.servers = [address(n) for n in range(1, count + 1)]
         for number in range(1, count + learners + 1):
             members = [MemberStatus(n, address(n), n <= count, True, 100, 5)
@@ -61,7 +62,7 @@ class Play:
 
     def look(self) -> Look:
         return Look(self.servers, copy.deepcopy(self.statuses), dict(self.said),
-                    dict(self.memory))
+                    dict(self.memory), absent_ms=dict(self.absent_ms))
 
 
 class WhyTest(unittest.TestCase):
@@ -235,6 +236,8 @@ class WhyTest(unittest.TestCase):
         self.assert_first(self.find(play), "not_heard_by_leader", "h:3", "h:1", "network")
         play = Play()
         play.statuses["h:3"] = "h:3: timed out"
+        self.assert_found(self.find(play), "may_have_failed")
+        play.absent_ms[3] = 1_000           # the leader has heard it 5 ms ago
         self.assert_found(self.find(play), "all_well", "not_reached_from_here")
 
     def test_learners(self):

@@ -38,6 +38,7 @@ from raftnet.client.values.poolfigures import Figures
 from raftnet.client.values.statistics import BY_NAME
 from raftnet.errors import NoAnswerError
 from raftnet.report import shardfindings, storeview, why
+from raftnet.report.absences import Absences
 from raftnet.report.backlogs import Backlogs, may_have_backlogs, read_backlogs
 from raftnet.report.clusterview import ClusterView, Look
 from raftnet.report.jsonforms import Object, text_object
@@ -116,6 +117,7 @@ class Observer:
         self._has_poll_begun = False  # the running poll has sent its requests
         # Recent looks. A poll compares its own look with one of them, to find what is stuck.
         self._looks: Past[Look] = Past(_EARLIER_LOOK_MAX_S)
+        self._absences = Absences()
         self._scans = Scans(self._asking)
         self._answered_at: dict[str, float] = {}  # time of the last answer, by address
         self._cached_queries: OrderedDict[tuple[object, ...], _CachedQuery] = OrderedDict()
@@ -177,7 +179,7 @@ class Observer:
         await self._scans.rest()  # the pause that spares the leader after a long scan
         self._has_poll_begun = True
         moment = Moment(at=clock(), time=time.time())  # by the monotonic and by the wall clock
-        look = await self._ask_all(answers={})
+        look = self._absences.add_to(await self._ask_all(answers={}), moment.at)
         answered = look.answered
         self._answered_at |= dict.fromkeys(answered, moment.time)
         leader = ClusterView(look).leader
@@ -407,7 +409,8 @@ class Observer:
 
         # The known leader stays trusted for a few seconds, even if this check has not heard it.
         leader = self._leader
-        if leader is not None and clock() - self._leader_confirmed_at <= _LEADER_TRUSTED_S:
+        is_trusted = clock() - self._leader_confirmed_at <= _LEADER_TRUSTED_S
+        if leader is not None and leader.founded and is_trusted:
             return Health(serves=True, text=f"{leader.address} leads in term {leader.term}")
         latest_look = self._observed_look(self._latest_check_answers)
         # If a node has ever answered, the cluster exists, and `why` must not advise creating one.

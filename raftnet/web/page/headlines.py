@@ -137,10 +137,10 @@ def _is_problem(finding: Finding) -> bool:
 
 def _outage_causes(report: ClusterReport) -> list[Finding]:
     """Return the problems that keep the cluster from serving, and so are shown in red. Without a
-    leader, that is all problems."""
+    leader and a quorum, that is all problems."""
     cluster = report.view
     wrong = [finding for finding in report.confirmed_findings if finding.wrong]
-    if cluster.leader is None:
+    if cluster.leader is None or not cluster.has_quorum:
         return wrong
     causes = []
     for finding in wrong:
@@ -152,7 +152,7 @@ def _outage_causes(report: ClusterReport) -> list[Finding]:
         if stops_leader or is_membership_stuck:
             causes.append(finding)
     # Voters that cannot store writes cause an outage if too few others remain for a quorum.
-    voters = {member.address for member in cluster.heard_voters}  # that the leader hears
+    voters = {member.address for member in cluster.confirmed_voters}
     stopped = [
         finding
         for finding in wrong
