@@ -11,6 +11,7 @@ because the cluster itself works.
 
 from collections.abc import Iterator
 
+from raftnet.client.values.checks import to_bytes
 from raftnet.input.shellwords import queue_option
 from raftnet.report.backlogs import CrowdedQueue, OldQueue
 from raftnet.report.clusterview import ClusterView, Finding
@@ -25,16 +26,22 @@ def old_messages(now: ClusterView, before: ClusterView | None) -> Iterator[Findi
         option = queue_option(queue.name) or "-q QUEUE"
         advice = f"Check that its consumers are running, and show it with `describe {option}`"
         if queue.leased:
-            advice = (
-                f"Show the running jobs with `leases {option}` or `tasks --running`. If they "
-                "hang, restart their workers; otherwise add workers"
-            )
+            advice = f"Show the running jobs with `leases {option}`"
+            if _has_running_tasks(now, queue.name):
+                advice += " or `tasks --running`"
+            advice += ". If they hang, restart their workers; otherwise add workers"
         yield Finding(
             "old_messages",
             f"the queue {shown_name(queue.name)} is not keeping up: {old_facts(queue)}",
             advice,
             wrong=False,
         )
+
+
+def _has_running_tasks(now: ClusterView, queue: bytes) -> bool:
+    """Return whether a worker pool reports running jobs of a queue. Other consumers report none."""
+    records = now.look.figures.records if now.look.figures else []
+    return any(to_bytes(record.queue) == queue and record.pool.running for record in records)
 
 
 def old_facts(queue: OldQueue) -> str:

@@ -231,6 +231,6 @@ def failing_jobs(now: ClusterView, before: ClusterView | None) -> Iterator[Findi
         yield Finding(
             FAILING,
             f"{failure.subject()} is failing: {failure.facts}",
-            failure_advice(figures, failure.queue),
+            failure_advice(figures, failure.queue, failure.task, failure.figures.reason),
             wrong=False,  # only a note, because the cluster itself works
         )

@@ -1,9 +1,11 @@
-"""No command can be advised without a test in long_advised_commands.py that runs it."""
+"""No command can be advised without a test that runs it, in long_advised_commands.py or
+long_quoted_commands.py."""
 
 import ast
 import re
 import unittest
 
+from tests.cli import long_quoted_commands, quotedadvice
 from tests.cli.long_advised_commands import COVERED, PACKAGE, call_sites, trees
 
 
@@ -12,6 +14,9 @@ class CoverageTest(unittest.TestCase):
 
     def test_every_call_of_a_builder_has_a_test(self):
         self.assertEqual(set(call_sites()), COVERED)
+
+    def test_every_quoted_command_has_a_test(self):
+        self.assertEqual(set(quotedadvice.templates()), long_quoted_commands.COVERED)
 
     def test_commands_are_built_nowhere_else(self):
         spelled = re.compile(

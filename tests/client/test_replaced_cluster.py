@@ -1,13 +1,16 @@
 """Long-running programs end when a restored cluster replaces theirs at the same address."""
 
+import asyncio
 import http.client
 import logging
 import os
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
-from raftnet.client import Client
+from raftnet import AsyncClient, Client
 from raftnet.errors import ErrorCode, LockError, RefusedError
+from tests.cli.terminals import Typed
 from tests.support import forks, launch
 from tests.thorough import only_thorough
 from tools.processes import LocalCluster, wait_until
@@ -15,6 +18,7 @@ from tools.processes import LocalCluster, wait_until
 setUpModule = forks.instead_of_starts
 
 LIMIT_S = 30.0
+RESTART = "if the cluster was restored or created again, restart this program"
 
 
 @only_thorough
@@ -57,6 +61,31 @@ class ReplacedClusterTest(unittest.TestCase):
         self.assertEqual([line for line in logs.output if "retrying" in line], [])
         with self.assertRaisesRegex(RefusedError, "belongs to cluster"):
             held.ack()
+
+    def test_each_kind_of_client_says_to_restart_the_program(self):
+        Path(self.old.directory, "jobs.py").write_text("def run(message): pass\n")
+        where = {"cwd": self.old.directory, "text": True}
+        pool = launch.start(self, [self.address], "work", "jobs:run", "--processes", "1", **where)
+        prompt = self.enterContext(Typed(launch.command([self.address])))
+        prompt.wait_for("> ")
+        prompt.type("enqueue -q other first\r")
+        other = self.client.queue("other")
+        wait_until(other.size, LIMIT_S, "the prompt has connected")
+        wait_until(lambda: self.client.queue("default").describe().waiting, LIMIT_S, "the pool")
+
+        async def enqueue_around_a_restore():
+            async with AsyncClient([self.address], LIMIT_S) as client:
+                await client.queue("other").enqueue("before")
+                self.restore()
+                await client.queue("other").size()
+
+        with self.assertRaisesRegex(RefusedError, RESTART):
+            asyncio.run(enqueue_around_a_restore())
+        with self.assertRaisesRegex(RefusedError, RESTART):
+            other.size()
+        prompt.type("size\r")
+        prompt.wait_for(RESTART)
+        self.assertIn(RESTART, pool.communicate(timeout=LIMIT_S)[1])
 
     def test_the_web_process_exits(self):
         web = self.enterContext(launch.Web(self.old)).start()

@@ -77,7 +77,7 @@ class ShardSearchTest(unittest.TestCase):
             version=3,
             shards=tuple(Shard(letter.encode() * 16, (f"{letter}:1",)) for letter in "xyz"),
         )
-        with self.assertRaisesRegex(RefusedError, "check the list of servers"):
+        with self.assertRaisesRegex(RefusedError, "shards sync x:1.*otherwise correct its servers"):
             self.greets("x:1", reply(1, copy))
         self.assertEqual(self.client.shard_map, STORE)
 

@@ -1,5 +1,6 @@
 """`why`, the headline and the health check beside real writes, with random faults of real nodes.
 
+    python3 -m unittest tests.report.long_health      # the gate's seeds
     python3 -m tests.report.long_health [--seed N] [--clusters N] [--worlds N]
 
 This also checks the oracle of worlds.py. `--worlds` runs that many more of test_health.py's cases.
@@ -16,6 +17,7 @@ import unittest
 
 from raftnet import AsyncClient, Client
 from raftnet.cli.commandline import main
+from raftnet.client.core.unreachable import stay_silent
 from raftnet.errors import RaftnetError
 from raftnet.web.observer.observer import Observer
 from raftnet.web.page.headlines import finding_objects
@@ -29,7 +31,9 @@ setUpModule = forks.instead_of_starts
 WAIT_S = 60.0
 FAILING_WRITE_S = 2.0  # the time that a write gets if the oracle says that it fails
 VOTERS = 3
-OPTIONS = argparse.Namespace(seed=0, clusters=1, worlds=0)
+# A leader without followers; a new leader; only a foreign node; a minority and a joining node.
+CLUSTER_SEEDS = (12, 22, 19, 29)
+WORLD_SEEDS = ()
 
 
 def planned_world(seed: int) -> World:
@@ -56,7 +60,7 @@ def why_is_green(servers: list[str]) -> bool:
 
 def write_succeeds(servers: list[str], timeout_s: float) -> bool:
     try:
-        with Client(servers, timeout_s) as client:
+        with Client(servers, timeout_s, nobody=stay_silent) as client:
             client.queue("probe").enqueue("written")
     except RaftnetError:
         return False
@@ -73,14 +77,14 @@ async def web_verdicts(servers: list[str]) -> tuple[bool, bool]:
 
 class RealNodesTest(WorldsCase):
     def test_real_clusters(self):
-        for seed in range(OPTIONS.seed, OPTIONS.seed + OPTIONS.clusters):
+        for seed in CLUSTER_SEEDS:
             world = planned_world(seed)
             with self.subTest(seed=seed, world=world), LocalCluster(VOTERS) as cluster:
                 self.check_cluster(cluster, world)
 
     def test_more_constructed_worlds(self):
-        if OPTIONS.worlds:
-            self.check_seeds(range(OPTIONS.seed, OPTIONS.seed + OPTIONS.worlds))
+        if WORLD_SEEDS:
+            self.check_seeds(WORLD_SEEDS)
 
     def check_cluster(self, cluster, world):
         cluster.start(WAIT_S)
@@ -125,7 +129,9 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=random.randrange(10**9))
     parser.add_argument("--clusters", type=int, default=40)
-    parser.add_argument("--worlds", type=int, default=0)
-    OPTIONS = parser.parse_args()
-    print(f"seed {OPTIONS.seed}", flush=True)
+    parser.add_argument("--worlds", type=int, default=50_000)
+    options = parser.parse_args()
+    print(f"seed {options.seed}", flush=True)
+    CLUSTER_SEEDS = range(options.seed, options.seed + options.clusters)
+    WORLD_SEEDS = range(options.seed, options.seed + options.worlds)
     unittest.main(argv=sys.argv[:1])

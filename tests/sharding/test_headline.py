@@ -4,11 +4,15 @@ import json
 import time
 import unittest
 import urllib.request
+from unittest import mock
 
 from raftnet.client import Client
 from raftnet.client.admin import shards
+from raftnet.client.core.clocks import clock
 from raftnet.report.kinds import NOW, SOON, WELL
-from raftnet.web.page.othershards import with_other_shards
+from raftnet.web.observer.clusterreport import ClusterReport, Moment
+from raftnet.web.page.othershards import OtherShards, with_other_shards
+from tests.report.test_why import Play
 from tests.sharding.stores import WAIT_S, store_of
 from tests.support import forks, launch
 
@@ -37,6 +41,16 @@ class OrderTest(unittest.TestCase):
         problems = [finding("paused", SOON), finding("down", NOW)]
         self.assertEqual(self.kinds([finding("own", SOON)], problems), ["down", "own", "paused"])
         self.assertEqual(self.kinds([finding("own", NOW)], problems), ["own", "down", "paused"])
+
+
+class AgeTest(unittest.IsolatedAsyncioTestCase):
+    async def test_an_old_poll_does_not_show_that_a_shard_is_well(self):
+        store = mock.Mock()
+        store.map.in_use.return_value = [1, 2]
+        for age_s, count in ((0, 0), (60, 1)):
+            report = ClusterReport(Moment(clock() - age_s, 0), Play().look(), None, {}, None, {})
+            others = OtherShards(store, mock.AsyncMock(return_value=report))
+            self.assertEqual(len(await others.problems(1)), count)
 
 
 class StoreTest(unittest.TestCase):

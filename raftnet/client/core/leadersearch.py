@@ -374,8 +374,8 @@ class LeaderSearch:
         """Return an error if the node on the new connection `met` is not in the client's cluster.
 
         The link then tries another node. Returns None if the node is in the cluster, or waits to
-        join one. Raises RefusedError if the list of servers is wrong: the user gave this address,
-        and its node is in an unrelated cluster. An empty node is passed over instead (choice.py).
+        join one. Raises RefusedError if the user gave this address, and its node is in an unrelated
+        cluster, as after a restore. An empty node is passed over instead (choice.py).
         """
         nodes = self.nodes
         cluster_id = met.cluster_id
@@ -403,7 +403,15 @@ class LeaderSearch:
         nodes.is_suspect = True
         if met.address not in nodes.servers:  # a former member's address
             return FrameError(problem)
-        raise RefusedError(ErrorCode.WRONG_CLUSTER, f"{problem}: check the list of servers")
+        advice = "if the cluster was restored or created again, restart this program"
+        if nodes.shard:
+            advice = (
+                f"if shard {nodes.shard} was restored, run `raftnet shards sync {met.address}` "
+                "and restart this program"
+            )
+        raise RefusedError(
+            ErrorCode.WRONG_CLUSTER, f"{problem}: {advice}; otherwise correct its servers"
+        )
 
     def empty_node(self, address: str, refusal: RefusedError) -> FrameError | None:
         """Return an error if the node at `address` has refused the token only because it is empty,

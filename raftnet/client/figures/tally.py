@@ -31,11 +31,13 @@ _FAILED_IDS_MAX = 5  # the ids of the newest failures that are published
 
 class Failure(NamedTuple):
     """A failed attempt. `blocks_ticks` means that a schedule has enqueued the job, and that it will
-    be retried. The schedule's later messages are in the same group, so they must wait for it."""
+    be retried. The schedule's later messages are in the same group, so they must wait for it.
+    `state` is the job's state after the attempt, as `inspect` names it, or "" if unknown."""
 
     message_id: int
     reason: str
     blocks_ticks: bool = False
+    state: str = ""
 
 
 @dataclass(slots=True)
@@ -53,6 +55,7 @@ class _Reason(NamedTuple):
     last_time: float
     weight: float  # the number of failures, faded until `last_time`
     example: str
+    state: str  # of the example's job
 
     def weight_at(self, time: float) -> float:
         """Return the number of failures, faded until `time`. It falls to a tenth in WINDOW_S, so
@@ -113,7 +116,7 @@ class Tally:
         earlier = self._reasons.pop(kind, None)
         if earlier is not None:
             weight += earlier.weight_at(now)
-        self._reasons[kind] = _Reason(now, weight, failure.reason)
+        self._reasons[kind] = _Reason(now, weight, failure.reason, failure.state)
         if len(self._reasons) > _KINDS_MAX:
             oldest_kind = next(iter(self._reasons))
             del self._reasons[oldest_kind]
@@ -141,7 +144,7 @@ class Tally:
             "periods": self.periods(now),
             "reasons": self._commonest_reasons(now),
             "blocks_ticks": self._holds_up_schedule,
-        } | self._failed_ids_field()
+        } | self._optional_fields(now)
 
     def replaced_fields(self, since: float, now: float) -> dict[str, Any]:
         """Return the fields of an update that replace those of the totals, because they cannot be
@@ -160,13 +163,17 @@ class Tally:
             "recent": recent,
             "reasons": self._commonest_reasons(now),
             "blocks_ticks": self._holds_up_schedule,
-        } | self._failed_ids_field()
+        } | self._optional_fields(now)
 
-    def _failed_ids_field(self) -> dict[str, list[int]]:
-        """Return the optional field with the ids of the jobs that have failed last."""
+    def _optional_fields(self, now: float) -> dict[str, Any]:
+        """Return the ids of the jobs that have failed last, and the state for each reason."""
         if not self._failed_ids:
             return {}
-        return {"failed_ids": sorted(set(self._failed_ids))}
+        states = {reason.example: reason.state for reason in self._reasons.values()}
+        return {
+            "failed_ids": sorted(set(self._failed_ids)),
+            "states": [states[example] for _, _, example in self._commonest_reasons(now)],
+        }
 
     def _recent_durations(self) -> list[tuple[int, int]]:
         """Return (bucket, count) for the attempts since the older copy of the histogram."""

@@ -83,5 +83,6 @@ def _updated(totals: Record, changes: Record) -> Record:
         figures.reasons = changed.reasons
         figures.blocks_ticks = changed.blocks_ticks  # whether a failed job holds up a schedule
         figures.failed_ids = changed.failed_ids
+        figures.states = changed.states
     pool_info = changes.pool  # the pool's current state and running jobs
     return Record(totals.queue, pool_info, totals.tasks)

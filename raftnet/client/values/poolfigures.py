@@ -98,6 +98,7 @@ class TaskFigures:
     reasons: list[tuple[float, int, str]] = field(default_factory=list)
     blocks_ticks: bool = False  # its last failed job holds up a schedule
     failed_ids: list[int] = field(default_factory=list)  # of each pool's latest failures
+    states: list[tuple[str, str]] = field(default_factory=list)  # a reason, and its job's state
 
     def add(self, other: TaskFigures) -> None:
         """Add another TaskFigures to this one, field by field: counts are summed, and lists
@@ -330,6 +331,9 @@ def _decode_task(fields: dict[str, Any], age_s: float) -> TaskFigures:
         reasons=reasons,
         blocks_ticks=bool(fields["blocks_ticks"]),  # whether a failed job holds up a schedule
         failed_ids=[_unsigned_int(job_id) for job_id in fields.get("failed_ids", ())],
+        states=[
+            (text, _text(state)) for (_, _, text), state in zip(reasons, fields.get("states", ()))
+        ],
     )
 
 

@@ -18,10 +18,8 @@ from raftnet.wire.address import parse_address
 # These fields of a node are copied from the report's status.
 _COPIED = (
     "node_id",
-    "address",
     "term",
     "voter",
-    "lag",
     "rtt_ms",
     "match_index",
     "next_index",
@@ -56,7 +54,7 @@ def moment_object(report: ClusterReport, events: Events, is_read_only: bool) -> 
         "page": version(),  # a hash of the dashboard's files
         "read_only": is_read_only,
         "index": max((status.applied_index for status in statuses), default=0),
-        "term": status["term"],
+        "term": max((node.term for node in report.view.nodes.values()), default=0),
         "findings": finding_objects(report),
         "news": news,
         "events": events.number,  # changes whenever the timeline does
@@ -89,12 +87,12 @@ def nodes(report: ClusterReport, events: Events) -> list[Object]:
     }
     members = {f"{member.node_id:016x}": member for member in cluster.members}
     rows: dict[str, Object] = {}
-    for node in status["nodes"]:
+    for node in sorted(status["nodes"], key=lambda node: not node["reachable"]):
         node_id = node["node_id"]
         member = members.get(node_id)
         key = node_id or node["address"]
-        if key in rows and (member is None or node["address"] != member.address):
-            continue  # the same node under a second address
+        if key in rows:
+            continue  # the same node under a second address; an answer has come first
         are_members_known = cluster.view is not None  # some member has answered, and lists them
         if member is None and not node["reachable"] and are_members_known:
             continue  # a wrong address in the server list, which a finding reports
@@ -109,8 +107,14 @@ def nodes(report: ClusterReport, events: Events) -> list[Object]:
             error = node["error"]
         numbers = node["numbers"]
         memory = node["limits"].get("memory", {})
+        role = node.get("state")  # exactly as the node itself reports it
+        if node["address"] in cluster.strangers:
+            role = "foreign"
+        has_lag = cluster.leader is not None and member is not None
         rows[key] = {name: node.get(name) for name in _COPIED} | {
-            "role": node.get("state"),  # the role exactly as the node itself reports it
+            "address": address,
+            "role": role,
+            "lag": node["lag"] if has_lag else None,
             "leads": cluster.leader is not None and node_id == f"{cluster.leader.node_id:016x}",
             "member": member is not None,
             "dead": is_dead,

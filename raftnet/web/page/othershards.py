@@ -10,6 +10,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
 
+from raftnet.client.core.clocks import clock
 from raftnet.report.jsonforms import Object
 from raftnet.report.kinds import NOW, SOON, WELL
 from raftnet.web.observer.clusterreport import ClusterReport
@@ -19,6 +20,7 @@ from raftnet.web.page.headlines import finding_objects
 
 _WAIT_S = 0.5  # after this time, a poll uses the shard's earlier headline
 _PAUSE_S_MAX = 5.0  # the longest pause after a slow poll of a shard
+_WELL_S_MAX = 15.0  # an older poll does not show that a shard is well
 _URGENCY = {WELL: 0, SOON: 1, NOW: 2}
 
 
@@ -48,8 +50,8 @@ class OtherShards:
         """Return a finding that links to a shard. The level and the detail line come from that
         shard's own top finding. The caller drops the result if the level is WELL."""
         top_finding = await self._headlines[number].get(lambda: self._headline(number), _WAIT_S)
-        if isinstance(top_finding, str):
-            # The poll has failed, or the first one is still running. SOON is the amber level.
+        if isinstance(top_finding, str) or _is_outdated(top_finding):
+            # The poll has failed, or is still running. SOON is the amber level.
             top_finding = {"level": SOON, "headline": "It has not answered yet."}
         return {
             "kind": "other_shard",
@@ -60,7 +62,13 @@ class OtherShards:
         }
 
     async def _headline(self, number: int) -> Object:
-        return finding_objects(await self._report_of(number))[0]
+        report = await self._report_of(number)
+        return finding_objects(report)[0] | {"polled_at": report.moment.at}
+
+
+def _is_outdated(headline: Object) -> bool:
+    """Return whether a headline is green but old, as after a time without an open dashboard."""
+    return bool(headline["level"] == WELL and clock() - headline["polled_at"] > _WELL_S_MAX)
 
 
 def with_other_shards(own: list[Object], problems: list[Object]) -> list[Object]:

@@ -10,6 +10,13 @@ from tests.web.page.whole import Whole
 
 HEADLINE = "document.querySelector('.sentence h1')?.innerText"
 GREEN, AMBER, RED = "rgb(18, 112, 60)", "rgb(138, 90, 0)", "rgb(179, 38, 30)"
+# Keeps each state of the headline and the tiles in the set `drawn`.
+RECORD = """{
+  window.drawn = new Set();
+  const text = () => [...document.querySelectorAll("h1, .tile")].map(each => each.innerText);
+  const changes = {subtree: true, childList: true, characterData: true};
+  new MutationObserver(() => drawn.add(text().join("\\n"))).observe(document.body, changes);
+}"""
 NAME = "<img src=x>/é"
 
 
@@ -41,8 +48,9 @@ class HeadlineTest(unittest.TestCase):
         page.wait(f"{HEADLINE} === 'All is well.'")
         self.assertEqual(page.errors, [])
 
-        leader = cluster.leader()
-        first, second = (node for node in cluster.nodes if node is not leader)
+        first = cluster.leader()
+        second = next(node for node in cluster.nodes if node is not first)
+        page.run(RECORD)
         first.kill()
         page.wait(f"{HEADLINE} === '{first.address} is unreachable. The cluster is still serving.'")
         self.assertEqual([self.colour("h1"), self.colour(".tile.dead .role")], [AMBER, AMBER])
@@ -50,6 +58,9 @@ class HeadlineTest(unittest.TestCase):
         second.kill()
         page.wait(f"{HEADLINE}.startsWith('No quorum')")
         self.assertEqual([self.colour("h1"), self.colour(".tile.dead .role")], [RED, RED])
+        for text in page.run("[...drawn]"):
+            self.assertNotRegex(text, "null|undefined")
+            self.assertNotRegex(text, "(?s)All is well.*(unreachable|down)")
 
 
 if __name__ == "__main__":

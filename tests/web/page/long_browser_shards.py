@@ -12,6 +12,10 @@ from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.whole import Whole
 
 ROWS = "[...document.querySelectorAll('.shards tbody tr')].map(row => row.cells[1].innerText)"
+SECOND_ROW = (  # its cells Moving and Leader
+    "[...document.querySelectorAll('.shards tbody tr:nth-child(2) td')]"
+    ".slice(1, 3).map(cell => cell.innerText).join()"
+)
 
 
 @unittest.skipIf(PROGRAM is None, MISSING)
@@ -50,6 +54,9 @@ class ShardsTest(unittest.TestCase):
         self.assertEqual(
             [each.text for each in whole.client.queue("on the first").peek(9)], ["job", "timed"]
         )
+        page.go(f"{whole.url}?shard=1#/")
+        page.sees("Shard 2 needs attention.")
+        page.wait(f"{SECOND_ROW} === '–,none responds'")
 
 
 if __name__ == "__main__":

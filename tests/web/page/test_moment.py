@@ -89,6 +89,26 @@ class MomentTest(MomentCase):
             "by time",
         )
 
+    def test_a_node_with_two_addresses_has_the_row_of_its_answer(self):
+        self.play.statuses["mapped:1"] = self.play.node(1)
+        self.play.statuses[address(1)] = f"{address(1)}: connection refused"
+        leader = self.moment()["nodes"][0]
+        self.assertEqual(
+            (leader["address"], leader["leads"], leader["term"], leader["error"]),
+            (address(1), True, 3, None),
+        )
+
+    def test_another_cluster_has_no_say_in_the_term_and_no_lag(self):
+        foreign = self.play.statuses[address(4)] = Play(4).node(4)
+        foreign.cluster_id, foreign.role, foreign.term = b"d" * 16, "leader", 9
+        found = self.moment()
+        node = found["nodes"][3]
+        self.assertEqual((found["term"], node["role"], node["lag"]), (3, "foreign", None))
+
+    def test_without_a_leader_no_lag_is_known(self):
+        self.play.kill(1)
+        self.assertEqual([node["lag"] for node in self.moment()["nodes"]], [None] * 3)
+
     def levels(self) -> list[tuple[str, str]]:
         """Return the kind and the level of each finding of the next moment."""
         findings = self.moment()["findings"]

@@ -12,6 +12,7 @@ from raftnet.wire.queueresults import Outcome
 
 _TICK_FIELD = b', "tick": "'  # a schedule's message has this field near its end
 _TICK_TAIL_BYTES = 40
+_STATE_AFTER = {"nack": "retrying", "release": "waiting"}  # by the verb that settles a message
 _SHUTDOWNS = (Cause.SHUTDOWN, Cause.INTERRUPTED)
 
 
@@ -80,4 +81,12 @@ def failure_of(job: Job) -> Failure:
     message = job.message
     is_tick = bool(message.group) and _TICK_FIELD in message.data[-_TICK_TAIL_BYTES:]
     is_retried = job.outcome == Outcome.DONE
-    return Failure(message.id, reason_of(job), blocks_ticks=is_tick and is_retried)
+    return Failure(message.id, reason_of(job), is_tick and is_retried, _state_of(job))
+
+
+def _state_of(job: Job) -> str:
+    """Return the state in which a failure has left its job."""
+    assert job.ending is not None
+    if job.outcome == Outcome.DEAD_LETTERED:
+        return "dead"
+    return _STATE_AFTER.get(job.ending.verb, "finished")

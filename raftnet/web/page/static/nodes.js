@@ -5,6 +5,8 @@ import {count, duration, size, moment as time} from "./text.js";
 
 const LAG_MIN = 100; // entries; a smaller lag is normal while entries are in flight
 const ROLES = {
+  leader: "leader without a quorum",
+  foreign: "in a different cluster",
   follower: "follower",
   candidate: "candidate",
   learner: "learner",
@@ -43,7 +45,7 @@ function votes(candidate, nodes) {
 function anomalies(node, {term}) {
   if (node.dead) return node.since ? [`unreachable since ${time(node.since)}`] : [];
   return [
-    node.term !== term && `term ${node.term}`,
+    node.member && node.term !== null && node.term !== term && `term ${node.term}`,
     node.rtt_ms >= 5 && `RTT ${duration(node.rtt_ms / 1000)}`,
     node.disk_full && "disk full",
     node.note,

@@ -4,7 +4,13 @@ import {feed} from "./ask.js";
 import {h} from "./dom.js";
 import {number} from "./text.js";
 
-const row = (shard, shown) =>
+function leader(shard, isKnown) {
+  if (!isKnown) return "unknown";
+  return shard.leader || h("span", {class: "error"}, "none responds");
+}
+
+// `isKnown` is false if the row is left over from before a failed request.
+const row = (shard, shown, isKnown) =>
   h(
     "tr",
     {key: shard.number},
@@ -19,8 +25,8 @@ const row = (shard, shown) =>
       shard.number === shown && " (shown)",
     ),
     h("td", {}, number(shard.slots)),
-    h("td", {}, number(shard.moving)),
-    h("td", {}, shard.leader || h("span", {class: "error"}, "none")),
+    h("td", {}, isKnown && shard.leader ? number(shard.moving) : "–"),
+    h("td", {}, leader(shard, isKnown)),
     h("td", {}, shard.addresses.join(", ")),
   );
 
@@ -29,8 +35,10 @@ export function shardTable(redraw) {
   let shards = null;
   return {
     look(moment) {
-      if (moment.shard && shards) shards.again();
-      else if (moment.shard) shards = feed("shards", redraw);
+      if (!moment.shard) return;
+      shards ??= feed("shards", redraw);
+      // A shard that is down delays the answer, which a further request would discard.
+      if (!shards.isBusy()) shards.again();
     },
     end: () => shards?.end(),
     draw: moment =>
@@ -39,6 +47,7 @@ export function shardTable(redraw) {
         "section",
         {class: "shards wide", "aria-label": "Shards"},
         h("h2", {}, "Shards"),
+        shards.error && h("p", {class: "error"}, shards.error),
         h(
           "table",
           {class: "plain"},
@@ -56,7 +65,7 @@ export function shardTable(redraw) {
           h(
             "tbody",
             {},
-            shards.data.shards.map(shard => row(shard, moment.shard)),
+            shards.data.shards.map(shard => row(shard, moment.shard, !shards.error)),
           ),
         ),
       ),
