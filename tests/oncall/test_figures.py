@@ -19,7 +19,7 @@ from raftnet.client.values.figureupdates import (
 from raftnet.client.values.poolfigures import Figures, decode
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.workers.core.core import PoolCore
-from raftnet.client.workers.core.jobs import FINISHED, Job, Settings, Worker
+from raftnet.client.workers.core.jobs import FINISHED, RUNNING, Job, Settings, Worker
 from raftnet.client.workers.pool.publishing import Publisher
 from raftnet.errors import ErrorCode, RefusedError
 from raftnet.report import taskviews
@@ -178,6 +178,17 @@ class FiguresTest(FiguresCase):
         self.end(5, "OSError", task="")
         await self.run_for(2)
         self.assertRegex(self.findings(), "^queue shop: 5 of 5")
+
+    async def test_a_plain_function_is_published_once_a_job_takes_long(self):
+        self.start(has_app=False)
+        message = LeasedMessage(7, b"", 1, 1, None)
+        message.queue = "shop"
+        self.worker.jobs[7] = Job(message, RUNNING, task="", started=0)
+        await self.run_for(8)
+        self.assertEqual(self.writes, [])
+        await self.run_for(2)
+        (pool,) = self.figures().pools()
+        self.assertEqual([job.id for job in pool.running], [7])
 
     async def test_foreign_values_break_no_view(self):
         await self.run_for(2, done=1, failed=9)

@@ -19,6 +19,7 @@ from raftnet.cli.commands import QUEUE, Commands, Section, argument, resume_opti
 from raftnet.cli.display.deadletterhint import dead_letter_queue
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
 from raftnet.cli.output import Output
+from raftnet.client.calls import surveys
 from raftnet.client.calls.jobdetails import waits_of
 from raftnet.client.client import Client
 from raftnet.client.core.resume import is_of
@@ -31,7 +32,7 @@ from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.input.shellwords import queue_option
 from raftnet.report.jobtexts import waits_text
-from raftnet.report.jsonforms import id_outcome_objects
+from raftnet.report.jsonforms import id_outcome_objects, printable
 from raftnet.wire.messagecommands import encode_cancel_messages, encode_promote
 from raftnet.wire.reservedkeys import JobKeys
 
@@ -114,7 +115,27 @@ def cancel(client: Client, arguments: argparse.Namespace, output: Output) -> int
     )
     if not arguments.ids:
         return NOTHING_THERE
+    if arguments.running:
+        with contextlib.suppress(RaftnetError):  # an error here must not change the exit status
+            _warn_if_not_in_a_pool(client, queue, arguments.ids[:_LOOKUPS_MAX], output)
     return status
+
+
+def _warn_if_not_in_a_pool(client: Client, queue: Queue, ids: list[int], output: Output) -> None:
+    """Name the messages whose consumers may never read the request to stop."""
+    pages = [queue.inspect(state="leased", id=message_id, preview=1)[1] for message_id in ids]
+    leased = [message for page in pages for message in page]
+    if not leased:
+        return
+    names = [queue_name(queue.name)]
+    figures = perform(client, lambda caller: surveys.figures(caller, names, client.timeout_s))
+    pools = {to_bytes(pool.name) for pool in figures.pools() if not pool.celery}
+    for message in leased:
+        if message.consumer not in pools:
+            output.say(
+                f"message {message.id} may keep running: only a worker pool stops a job, and "
+                f"the consumer {printable(message.consumer)!r} has not reported as one"
+            )
 
 
 def _ids_of_group(queue: Queue, group: str) -> list[int]:

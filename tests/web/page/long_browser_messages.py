@@ -13,7 +13,8 @@ from tests.report.celerymessages import TASK_ID, celery_message
 from tests.support import launch
 from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.failures import bury, ids_in
-from tests.web.page.tables.rows import AWKWARD
+from tests.web.page.tables import message_actions
+from tests.web.page.tables.rows import AWKWARD, Action, rows_of
 from tests.web.page.whole import Whole
 
 MARKUP = "<img src=x onerror=alert(1)><b>x</b>"
@@ -185,6 +186,39 @@ class TabsTest(unittest.TestCase):
         page.press("Enter")
         page.sees("Deleted 2 dead letters. Skipped 1: no longer selected.", 10)
         self.assertEqual(sorted(ids_in(self.client, "again.dead")), [ids[0], ids[3]])
+
+    def test_each_action_of_each_tab_has_a_row(self):
+        page = self.open("none")
+        page.sees("No messages are ready.")
+        offered = page.run(
+            "import('./page/actions.js').then(({ACTIONS}) => Object.entries(ACTIONS)"
+            ".flatMap(([tab, actions]) => actions.map(action => [tab, action.label])))"
+        )
+        rows = [row for row in rows_of(Action) if row.__module__ == message_actions.__name__]
+        self.assertEqual({(row.tab, row.name) for row in rows}, set(map(tuple, offered)))
+        self.assertEqual(
+            {(row.name, row.is_bulk) for row in rows},
+            {(label, is_bulk) for _, label in offered for is_bulk in (False, True)},
+        )
+
+    def test_stop_all_ends_only_the_jobs_of_a_pool(self):
+        queue = self.client.queue("exports")
+        plain = queue.enqueue("plain")
+        queue.lease(600)
+        queue.enqueue("hang")
+        arguments = "work", "-q", "exports", "--processes", "1", "tests.workers.jobs:run"
+        launch.start(self, self.whole.cluster.addresses, *arguments)
+        page = self.open("exports/running")
+        page.click("text=Stop all 2")
+        page.sees("This leaves out 1: not running in a worker pool of raftnet.")
+        page.confirm()
+        page.sees("Stopping 1 running message.")
+        self.shows(ROWS, [plain])
+        self.assertEqual(ids_in(self.client, "exports", "all"), [plain])
+        self.assertNotIn(f"exports/stop/{plain}", self.client.kv)
+        arguments = "cancel", "-q", "exports", "--running", str(plain)
+        said = launch.mqclient(self.whole.cluster.addresses, *arguments).stderr
+        self.assertIn(f"message {plain} may keep running: only a worker pool stops a job", said)
 
     def test_only_actions_that_work_are_offered(self):
         buttons = "[...document.querySelectorAll('.actions button')].map(each => each.innerText)"

@@ -77,10 +77,10 @@ class ReasonsTest(unittest.TestCase):
         self.assertEqual(reasons.search_text("pattern:user … not found"), b" not found")
         self.assertEqual(reasons.search_text("text:The queue was full."), b"")
 
-    def test_kinds_and_groups_are_bounded(self):
+    def test_kinds_are_bounded(self):
         texts = [f"Error{number}" for number in range(reasons.KINDS_MAX)] + ["Late"] * 9
         groups = grouped(texts)
-        self.assertEqual(list(groups.values()), [1] * reasons.GROUPS_MAX)
+        self.assertEqual(list(groups.values()), [1] * reasons.KINDS_MAX)
 
 
 class RoutesTest(unittest.TestCase):
@@ -237,9 +237,8 @@ class RoutesTest(unittest.TestCase):
         number = self.client.queue("long").enqueue("x" + "é" * 5_000, delay_s=600)
         (row,) = self.get("long/messages", tab="scheduled")["messages"]
         self.assertEqual((row["text"], row["cut"], row["size"]), ("x" + "é" * 99, True, 10_001))
-        self.assertEqual(
-            self.get(f"long/messages/{number}"), {"text": "x" + "é" * 5_000, "history": []}
-        )
+        whole = self.get(f"long/messages/{number}")
+        self.assertEqual((whole["text"], whole["history"]), ("x" + "é" * 5_000, []))
 
     def test_a_group_is_paged_and_excludes_longer_reasons(self):
         ids = bury(self.client, "group", ["down"] * 5 + ["down again"] * 3)

@@ -1,7 +1,7 @@
 """Publisher: writes a pool's figures to the keys of each of its queues (client/figures/).
 
 No job waits for a write. A pool without an app publishes a queue only after most of its recent jobs
-there have failed, or a running job has lost its lease.
+there have failed, or a running job has lost its lease or takes long.
 """
 
 import asyncio
@@ -34,6 +34,7 @@ from raftnet.errors import RaftnetError
 from raftnet.wire.queueresults import Outcome
 
 _DONE = Outcome.DONE  # an optimisation: looking up a member of an enum is slow
+_LONG_JOB_S = 10  # the dashboard offers to stop a job only if its consumer is known to be a pool
 
 
 class Publisher:
@@ -125,7 +126,8 @@ class Publisher:
         self._ended.clear()
 
     def _note_running_jobs(self) -> None:
-        """Update each queue's running jobs, and start publishing it if one has lost its lease."""
+        """Update each queue's running jobs, and start publishing it if one has lost its lease or
+        takes long."""
         running: defaultdict[str, list[RunningJob]] = defaultdict(list)  # by queue
         for worker in self._core.workers:
             for job in worker.jobs.values():
@@ -137,7 +139,7 @@ class Publisher:
                         message.id, job.task, message.deliveries, job.started, _state_of(job)
                     )
                 )
-                if message.lost:
+                if message.lost or self._clock() - job.started >= _LONG_JOB_S:
                     self._published.add(message.queue)
         for name, queue in self._queues.items():
             queue.note_running(running[name])
