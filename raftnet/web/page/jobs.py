@@ -52,7 +52,7 @@ async def jobs_object(
         )
     )
     own_settings = _own_settings(name, description)
-    limits = {setting: own_settings[setting] for setting in _LIMITS if setting in own_settings}
+    limits = {setting: value for setting, value in own_settings.items() if setting in _LIMITS}
     return dict(zip(KINDS, first_pages, strict=True)) | {
         "behind": description.behind,  # the messages that wait for their turn in a group
         "groups": description.groups,

@@ -70,7 +70,7 @@ class PageTest(unittest.TestCase):
         client, page = self.whole.client, self.page
         client.queue("bills").configure(delivery_limit=1)
         self.go("queues")
-        page.type("form input[name=queue]", "bills")
+        page.type("form input[name=queue]", "bills ")
         page.press("Enter")
         page.type("textarea[name=message]", f"pay {MARKUP}")
         page.click("text=Enqueue")
