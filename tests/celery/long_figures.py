@@ -22,6 +22,7 @@ from raftnet.client.running import perform
 from tests.celery import billing
 from tests.celery.project import LIMIT_S, Project, kill, secured_cluster, url_of
 from tests.celery.shop import add, late_note, note, third_time_lucky
+from tests.cli.quotedadvice import commands_in
 from tests.oncall.cases import BrowserShopCase
 from tests.sharding.stores import form_store
 from tests.support import launch, timelimits
@@ -305,7 +306,9 @@ class Views(FiguresCase, BrowserShopCase):
     def check_commands(self, early, late):
         said = launch.mqclient(self.servers, "why").stdout
         self.assertRegex(said, r"(?s)task\s+charge.*10\s+of\s+10.*logs\s+of\s+the\s+Celery")
-        self.assertNotRegex(said, "cancel|retrying")
+        self.assertNotRegex(said, "cancel|inspect")
+        listing, *_ = commands_in(said)
+        self.assertRegex(self.cli(*listing.split()).stdout, r"celery\s+charge\s.*\b10\b")
         self.project.start("events", "--dump")  # a consumer that runs no tasks
         self.until(
             lambda: any(

@@ -20,6 +20,7 @@ from raftnet.wire.statistics import (
     encode_statistics_reply,
 )
 from tests.client.fakenode import SILENT_AFTER, FakeNode
+from tests.report.test_why import Play
 from tests.support.systems import HAS_PROC
 from tests.web.api.asking import ApiCase
 
@@ -142,6 +143,20 @@ class ObserverTest(ApiCase):
             answer = await self.get("/healthz")
         self.assertEqual((answer.status, answer.body.count(b"\n")), (503, 1))
         self.assertIn(b"no reply yet", answer.body)
+
+    async def test_a_cluster_that_has_not_formed_is_not_healthy(self) -> None:
+        play = Play()
+        play.follow(founded=False)
+
+        async def statuses(wanted, found, heard):
+            found |= play.statuses
+            for address in play.statuses:
+                heard(address)
+
+        with mock.patch.object(self.observer._asking, "statuses", statuses):
+            answer = await self.get("/healthz")
+        self.assertEqual(answer.status, 503)
+        self.assertIn(b"has not formed yet", answer.body)
 
     async def test_a_scrape_without_nodes(self) -> None:
         for node in self.cluster.nodes:

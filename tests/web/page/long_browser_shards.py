@@ -12,9 +12,9 @@ from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.whole import Whole
 
 ROWS = "[...document.querySelectorAll('.shards tbody tr')].map(row => row.cells[1].innerText)"
-SECOND_ROW = (  # its cells Moving and Leader
+SECOND_ROW = (  # its cells Leader, Slots and Moving
     "[...document.querySelectorAll('.shards tbody tr:nth-child(2) td')]"
-    ".slice(1, 3).map(cell => cell.innerText).join()"
+    ".slice(0, 3).map(cell => cell.innerText).join()"
 )
 
 
@@ -56,7 +56,7 @@ class ShardsTest(unittest.TestCase):
         )
         page.go(f"{whole.url}?shard=1#/")
         page.sees("Shard 2 needs attention.")
-        page.wait(f"{SECOND_ROW} === '–,none responds'")
+        page.wait(rf"/^none responds,\d+,–$/.test({SECOND_ROW})")
 
 
 if __name__ == "__main__":

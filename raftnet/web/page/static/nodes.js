@@ -46,14 +46,14 @@ function anomalies(node, {term}) {
   if (node.dead) return node.since ? [`unreachable since ${time(node.since)}`] : [];
   return [
     node.member && node.term !== null && node.term !== term && `term ${node.term}`,
-    node.rtt_ms >= 5 && `RTT ${duration(node.rtt_ms / 1000)}`,
+    !node.error && node.rtt_ms >= 5 && `RTT ${duration(node.rtt_ms / 1000)}`,
     node.disk_full && "disk full",
     node.note,
   ].filter(Boolean);
 }
 
 function memoryUse({memory, memory_limit: limit}) {
-  return limit ? `${size(memory)} of ${size(limit)}` : "–";
+  return memory && limit ? `${size(memory)} of ${size(limit)}` : "–";
 }
 
 function vitals(node) {

@@ -24,9 +24,9 @@ const row = (shard, shown, isKnown) =>
       ),
       shard.number === shown && " (shown)",
     ),
+    h("td", {}, leader(shard, isKnown)),
     h("td", {}, number(shard.slots)),
     h("td", {}, isKnown && shard.leader ? number(shard.moving) : "–"),
-    h("td", {}, leader(shard, isKnown)),
     h("td", {}, shard.addresses.join(", ")),
   );
 
@@ -57,7 +57,7 @@ export function shardTable(redraw) {
             h(
               "tr",
               {},
-              ["Shard", "Slots", "Moving", "Leader", "Nodes"].map(title =>
+              ["Shard", "Leader", "Slots", "Moving", "Nodes"].map(title =>
                 h("th", {scope: "col"}, title),
               ),
             ),
