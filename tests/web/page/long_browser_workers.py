@@ -95,7 +95,7 @@ class FormsTest(unittest.TestCase):
             const real = Response.prototype.json;
             Response.prototype.json = async function () {
                 const data = await real.call(this);
-                for (const each of data.consumers[0]?.messages ?? []) each.since -= 3600;
+                for (const each of data.consumers?.[0]?.messages ?? []) each.since -= 3600;
                 return data;
             };
         }""")
@@ -103,14 +103,17 @@ class FormsTest(unittest.TestCase):
         page.sees("No matching consumers.")
         page.type("#search", "MAIL")
         page.sees("60 min, long-running")
+        self.check_killed_pool(page)
 
-    def test_a_pool_is_killed_while_the_pointer_is_on_its_job(self):
+    def check_killed_pool(self, page):
+        """Another pool stops reporting while the pointer is on its job."""
         queue = self.client.queue("killed")
         self.addCleanup(queue.purge, leased=True)
         job = (queue.enqueue("x"), "export", 60)
         queue.lease(3_600, consumer="lost:1")
         publish(self, self.client, "killed", "lost:1", running=[job])
-        page = self.open("tasks")
+        page.resize(1440, 900)
+        page.click("text=Tasks")
         stop = f"[aria-label='Stop: job {job[0]}']"
         page.wait_enabled(stop)
         # Pin the table, because a note that appears above it would move it from under the pointer.

@@ -12,7 +12,7 @@ def _labelled(label):
 
 
 class RunSchedule(Action):
-    """Another client replaces the message that the dialog shows."""
+    """Another client replaces the message that the dialog shows, and then deletes the schedule."""
 
     name = "Run schedule"
     has_dialog = True
@@ -28,40 +28,29 @@ class RunSchedule(Action):
         self.button = _labelled(f"Enqueue now: {self.schedule} of {self.subject}")
         return "schedules"
 
+    def fill(self):
+        self.queue.pause()
+
     def check(self):
         self.notice("Enqueued message")
         (message,) = self.queue.peek(9)
         self.test.assertEqual(message.text, "für <img src=x>")
-        self.notice(f"Enqueued message {message.id}.")
+        self.notice(f"Enqueued message {message.id}. The queue is paused, so the message waits.")
 
     def interfere(self):
         self.shows("dialog", "für <img src=x>")
         self.set_message("unseen")
 
-    def check_refused(self, reason, texts=()):
+    def check_refused(self, reason):
         self.test.assertNotIn("Enqueued", self.notice(reason))
-        self.test.assertEqual([each.text for each in self.queue.peek(9)], list(texts))
+        self.test.assertEqual(self.queue.peek(9), [])
 
     def check_interfered(self):
         self.check_refused("has a different message now")
-
-
-class RunScheduleOfPausedQueue(RunSchedule):
-    """Another client deletes the schedule."""
-
-    is_for_shards = False
-
-    def fill(self):
-        self.queue.pause()
-
-    def check(self):
-        super().check()
-        self.notice("The queue is paused, so the message waits.")
-
-    def interfere(self):
+        self.page.click(self.button)
+        self.shows("dialog", "unseen")
         self.queue.unschedule(self.schedule)
-
-    def check_interfered(self):
+        self.page.confirm()
         self.check_refused("has no schedule")
 
 

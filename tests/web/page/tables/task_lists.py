@@ -7,21 +7,18 @@ NAMES = awkward_names(105)
 
 
 class Consumers(Listed):
-    """Each consumer has its own queue, so there are more queues than one survey reads."""
-
     route = "/page/workers"
     items = ".consumers tbody th bdi"
 
-    def consumer_of(self, name):
-        return name
+    def hold_message(self, queue, consumer):
+        queue.enqueue("x")
+        (message,) = queue.lease(3_600, consumer=consumer)
+        self.test.addCleanup(message.ack)
 
     def prepare(self):
         self.expected = NAMES
         for name in NAMES:
-            queue = self.client.queue(f"{self.subject} {name}")
-            queue.enqueue("x")
-            (message,) = queue.lease(3_600, consumer=self.consumer_of(name))
-            self.test.addCleanup(message.ack)
+            self.hold_message(self.queue, name)
         return "workers"
 
     def reveal(self):
@@ -30,15 +27,15 @@ class Consumers(Listed):
 
 
 class QueuesOfConsumer(Consumers):
+    """The consumer has more queues than one survey reads."""
+
     items = ".consumers tbody ul .name"
 
-    def consumer_of(self, name):
-        return self.subject
-
     def prepare(self):
-        address = super().prepare()
         self.expected = [f"{self.subject} {name}" for name in NAMES]
-        return address
+        for name in self.expected:
+            self.hold_message(self.client.queue(name), self.subject)
+        return "workers"
 
     def reveal(self):
         self.page.type("#search", self.subject)
@@ -46,34 +43,23 @@ class QueuesOfConsumer(Consumers):
         self.page.sees(f"1 to 100 of {len(NAMES)}")
 
 
-class TasksByName(Listed):
+class TasksByDone(Listed):
+    """The first page ends among tasks that have the same number."""
+
     route = "/page/tasks"
     items = ".tasks tbody th .name"
 
     def prepare(self):
-        self.expected = NAMES
         done = {name: 1 + number // 10 for number, name in enumerate(NAMES)}
+        self.expected = sorted(NAMES, key=lambda name: -done[name])
         publish(self.test, self.client, self.subject, "pool", done=done)
         return "tasks"
 
     def reveal(self):
         self.page.type("#search", self.subject)
-        self.page.wait(f"document.querySelector('.tasks')?.innerText.includes({self.subject!r})")
-        self.page.sees(f"1 to 100 of {len(NAMES)}")
-
-
-class TasksByDone(TasksByName):
-    """The first page ends among tasks that have the same number."""
-
-    def prepare(self):
-        address = super().prepare()
-        self.expected = sorted(NAMES, key=lambda name: -(NAMES.index(name) // 10))
-        return address
-
-    def reveal(self):
-        super().reveal()
         self.page.click("text=Done")
-        self.page.wait("document.querySelector('.tasks tbody .name').innerText.startsWith('0100')")
+        self.page.wait("document.querySelector('.tasks tbody .name')?.innerText.startsWith('0100')")
+        self.page.sees(f"1 to 100 of {len(NAMES)}")
 
 
 class RunningJobs(Listed):
