@@ -31,8 +31,8 @@ def guarded[Result](
         if key.__class__ is OwnKey:
             continue
         text = key.decode(errors="surrogateescape") if isinstance(key, bytes) else key
-        for owner in owners_of(text):
-            keys_by_owner[owner] = text
+        if _OWNER_END.search(text, 1):  # spares an ordinary key the call
+            keys_by_owner |= dict.fromkeys(owners_of(text), text)
     # A resumed write may have been executed already, so it must get its stored result.
     if not keys_by_owner or state.resumed:
         return write
