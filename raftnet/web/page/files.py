@@ -25,6 +25,8 @@ POLICY = (
     "connect-src 'self'; worker-src 'self'; base-uri 'none'; form-action 'none'; "
     "frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types raftnet"
 )
+# These parts of lines are a sixth of the download. Without them, each line keeps its number.
+_INDENT_AND_COMMENT = re.compile(rb"^ *(//.*)?", re.MULTILINE)
 _ACCEPTS_GZIP = re.compile(r"(^|[ ,])gzip *(,|$|; *q=(1|0\.0*[1-9]))")
 
 
@@ -52,7 +54,7 @@ def _files() -> dict[str, _File]:
         content_type = _TYPES.get(os.path.splitext(name)[1])
         if content_type is not None:
             with open(os.path.join(FOLDER, name), "rb") as file:
-                body = file.read()
+                body = _INDENT_AND_COMMENT.sub(b"", file.read())
             if name == INDEX:
                 body = body.replace(_PRELOADS_PLACE, _preloads(names))
             compressed = gzip.compress(body, mtime=0)

@@ -61,7 +61,12 @@ class FilesTest(unittest.TestCase):
             [name for name in names if name.endswith(".js")],
         )
         received[files.INDEX] = re.sub(f"({preload})+", "<!-- modules -->\n", received[files.INDEX])
-        self.assertEqual(received, texts)
+        for name, text in texts.items():
+            lines = [line.lstrip() for line in text.split("\n")]
+            code = ["" if line.startswith("//") else line for line in lines]
+            self.assertEqual(received[name].split("\n"), code, name)
+            # A template string of several lines would lose its indentation.
+            self.assertEqual([line for line in code if line.count("`") % 2], [], name)
         found = set()
 
         class Links(HTMLParser):
