@@ -1,4 +1,4 @@
-// The action that enqueues a schedule's message now. It enqueues only the message that it has shown.
+// The action that enqueues a schedule's message now, and only the message that it has shown.
 
 import {act} from "./acting.js";
 import {get} from "./ask.js";
