@@ -22,8 +22,9 @@ export class PagedFeed {
     this.#feed = feed(url, () => this.#loaded());
   }
 
+  // If another page or search has failed to load, the previous rows would pass for its rows.
   get data() {
-    return this.#feed.data;
+    return this.error && !this.#feed.isCurrent() ? null : this.#feed.data;
   }
 
   get error() {

@@ -49,3 +49,13 @@ class ListsTest(TableCase):
             for items in reversed(pages[:-1]):
                 self.page.click(row.previous_button)
                 self.assertEqual(self.wait_for_page(row, row.expected.index(items[0])), items)
+
+    def test_a_search_that_failed_shows_no_rows_of_the_previous_one(self):
+        page = self.page
+        self.client.queue("previous").enqueue("x")
+        page.run("location.hash = '#/queues'")
+        page.type("#search", "previous")
+        page.wait("document.querySelector('table.queues tbody')?.innerText.startsWith('previous')")
+        page.type("#search", "x" * 300)  # too long for a queue's name
+        page.wait("document.querySelector('main [role=alert]')")
+        self.assertFalse(page.run("Boolean(document.querySelector('table.queues'))"))
