@@ -17,6 +17,16 @@ RECORD = """{
   const changes = {subtree: true, childList: true, characterData: true};
   new MutationObserver(() => drawn.add(text().join("\\n"))).observe(document.body, changes);
 }"""
+# The text of a member's tile, if only the leader has reported on it.
+UNANSWERED_TILE = """(async () => {
+  const load = name => import(new URL(name, document.querySelector("script[src]").src));
+  const [{draw}, {nodeTiles}] = await Promise.all([load("dom.js"), load("nodes.js")]);
+  const unknown = {term: null, lag: null, memory: null, disk_free: null};
+  const node = {address: "a:1", member: true, error: "no reply", rtt_ms: 9, ...unknown};
+  const parent = document.createElement("div");
+  draw(parent, nodeTiles({term: 3, nodes: [node]}));
+  return parent.textContent;
+})()"""
 NAME = "<img src=x>/é"
 
 
@@ -48,6 +58,9 @@ class HeadlineTest(unittest.TestCase):
         page.wait(f"{HEADLINE} === 'All is well.'")
         self.assertEqual(page.errors, [])
 
+        self.assertEqual(
+            page.run(UNANSWERED_TILE), "a:1 unreachable from the web processlag–memory–free disk–"
+        )
         first = cluster.leader()
         second = next(node for node in cluster.nodes if node is not first)
         page.run(RECORD)
