@@ -277,7 +277,7 @@ class QuestionsTest(unittest.TestCase):
         self.assertEqual((message["size"], message["cut"]), (10_000, True))
         self.assertLess(len(message["text"]), 1_000)
         whole = self.get(f"page/queues/long/messages/{number}")
-        self.assertEqual(whole, {"text": "é" * 5_000, "history": []})
+        self.assertEqual((whole["text"], whole["history"]), ("é" * 5_000, []))
         self.assertEqual(self.whole.ask("page/queues/long/messages/999")[0], 404)
 
     def test_a_tree_of_keys(self):
