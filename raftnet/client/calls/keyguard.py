@@ -26,7 +26,7 @@ def guarded[Result](
     state: ClientState, write: Command[Result], keys: Iterable[str | bytes]
 ) -> Operation[Result]:
     """Return an operation that sends `write`, which sets these keys, unless one is reserved."""
-    keys_by_owner = {}
+    keys_by_owner: dict[str, str] = {}
     for key in keys:
         if key.__class__ is OwnKey:
             continue
