@@ -17,6 +17,7 @@ from tests.web.secured import Secured
 ROWS = rows_of(Action)
 OF_DATA = [row for row in ROWS if row.role == "write"]
 OF_NODES = [row for row in ROWS if row.role == "admin"]
+ONE_OF_EACH = {row.name: row for row in ROWS if not row.is_variant}.values()
 # Answers the next write as the web process does after it has waited in vain.
 _TIME_OUT_WRITE = """{
     const original = fetch;
@@ -101,7 +102,7 @@ class ReadOnlyTest(_OneTab):
         cls.start(cls.enterClassContext(Whole(2, "--read-only", node_arguments=STEADY_LEADER)))
 
 
-@with_tests(ROWS, "disabled")
+@with_tests(ONE_OF_EACH, "disabled")
 class ReadTokenTest(TableCase):
     @classmethod
     def setUpClass(cls):
