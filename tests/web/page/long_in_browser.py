@@ -463,12 +463,14 @@ class SecuredTest(unittest.TestCase):
     def test_a_refused_event_keeps_its_typed_value(self):
         page = self.page
         page.log_in(f"{self.web.url}/{_waiting_job(self.web.root)}", self.web.token("sender"))
-        for value, notice in ("1", 'Sent the event "a/<b>\\u202e"'), ("2", "already has an event"):
-            page.wait("document.querySelector('.send textarea')?.value === ''")
-            page.type(".send textarea", value)
-            page.click("text=Send event")
-            page.sees(notice)
-        self.assertEqual(page.run("document.querySelector('.send textarea').value"), "2")
+        too_deep = "[" * 2_000 + "]" * 2_000
+        page.type(".send textarea", too_deep)
+        page.click("text=Send event")
+        page.sees("Failed: ")
+        self.assertEqual(page.run("document.querySelector('.send textarea').value"), too_deep)
+        page.type(".send textarea", "1")
+        page.click("text=Send event")
+        page.sees('Sent the event "a/<b>\\u202e"')
 
     def test_a_page_of_an_allowed_site_uses_a_token_of_its_own(self):
         self.other_page("localhost")
