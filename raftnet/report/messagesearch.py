@@ -6,9 +6,12 @@ as much as skipping a message, so a search changes to another sieve if too many 
 """
 
 from collections.abc import Mapping
+from typing import Any
 
-from raftnet.client.calls.messages import read_page
+from raftnet.client.calls.messages import listing, read_page
 from raftnet.client.calls.steps import Steps
+from raftnet.client.running import perform
+from raftnet.client.values.checks import queue_name
 from raftnet.client.values.searchtext import SearchText, Sieve, passes
 from raftnet.config import MachineConfig
 from raftnet.report.storedcalls import call_text
@@ -31,8 +34,14 @@ _REQUEST_COST = 250  # the node searches one page in the time that this many can
 _CANDIDATES_MAX = MachineConfig().shown_count_max
 
 
+def list_messages(queue: Any, limit: int, local: str | None = None, **options: Any) -> Any:
+    """Return a page like `Queue.inspect`, but accept a MessageSearch as `find`. With an AsyncQueue,
+    return an awaitable."""
+    return perform(queue, lambda _: listing(queue_name(queue.name), limit, local, **options))
+
+
 class MessageSearch:
-    """A value for `find` in `Queue.inspect`. A match may have its whole body, despite `preview`.
+    """A value for `find` in `list_messages`. A match may have its whole body, despite `preview`.
 
     `default_reasons` has the texts that the caller shows for events without a text, by Reason.
     `full_page` is the number of candidates in the latest page if they have filled it, or else 0.

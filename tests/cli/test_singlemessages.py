@@ -8,9 +8,9 @@ import unittest
 from unittest import mock
 
 from raftnet.cli import parsers
-from raftnet.cli.commands import singlemessages
+from raftnet.cli.commands import listing, singlemessages
 from raftnet.cli.display.replayed import Replay
-from raftnet.client import Client, ErrorCode, NoAnswerError, Queue, RefusedError
+from raftnet.client import Client, ErrorCode, NoAnswerError, RefusedError
 from tests.cli.commandlines import CommandLineCase
 from tests.client.clustertime import ClusterTime
 from tests.client.fakenode import SILENT_AFTER
@@ -187,9 +187,9 @@ class InspectTest(MessagesCase):
                 raise RefusedError(ErrorCode.FORBIDDEN, "FORBIDDEN: outside the prefix")
             return original(queue, *arguments, **options)
 
-        original = Queue.inspect
+        original = listing.list_messages
         self.queue.configure(dead_letter="other")
-        with mock.patch.object(Queue, "inspect", inspect):
+        with mock.patch.object(listing, "list_messages", inspect):
             status, _, err = self.typed("inspect --id 1")
             self.assertEqual(self.typed("inspect --state dead")[0], 1)
         self.assertEqual(status, 3)
@@ -237,12 +237,12 @@ class InspectTest(MessagesCase):
                 raise stop
             return original(queue, *arguments, **options)
 
-        original = Queue.inspect
+        original = listing.list_messages
         self.limit_page_work(3)
         ids = self.queue.enqueue_batch(["a"] * 8)
         for stop, expected in ((KeyboardInterrupt(), 130), (NoAnswerError("timeout", True), 4)):
             with self.subTest(expected):
-                with mock.patch.object(Queue, "inspect", inspect):
+                with mock.patch.object(listing, "list_messages", inspect):
                     status, out, err = self.typed("inspect --find a -n all --json")
                 self.assertEqual((status, len(json.loads(out))), (expected, 3))
                 rest = self.typed(err.partition("to continue, run: python3 mqclient.py ")[2])[1]

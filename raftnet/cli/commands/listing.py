@@ -54,7 +54,7 @@ from raftnet.errors import (
 from raftnet.report.finishedjobs import STATUS_TEXTS
 from raftnet.report.jobtexts import shown_state
 from raftnet.report.jsonforms import inspected_object, printable
-from raftnet.report.messagesearch import MessageSearch
+from raftnet.report.messagesearch import MessageSearch, list_messages
 from raftnet.wire.listings import Listed
 from raftnet.wire.reservedkeys import JobKeys
 
@@ -264,7 +264,8 @@ class Listing:
         while True:
             remaining = arguments.count - self._printed_count
             # Ask for one extra message. It is not printed, and only shows whether more follow.
-            now_ms, page = queue.inspect(
+            now_ms, page = list_messages(
+                queue,
                 min(remaining + 1, COUNT_MAX),
                 arguments.local,
                 state=state,
@@ -378,7 +379,8 @@ class Listing:
             name = deadletterhint.dead_letter_queue(client, arguments.queue, arguments.local)
             if not name:
                 return
-            now_ms, page = client.queue(name).inspect(
+            now_ms, page = list_messages(
+                client.queue(name),
                 min(arguments.count, _DEAD_SHOWN),
                 arguments.local,
                 find=self._search,

@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 
 from raftnet.client.aio.client import AsyncClient
 from raftnet.localcluster.processes import wait_until
-from raftnet.report.messagesearch import MessageSearch
+from raftnet.report.messagesearch import MessageSearch, list_messages
 from raftnet.web.page import consumerreads, consumersurvey, deadletters, reasons, workers
 from tests.report.celerymessages import CALL, TASK_ID, celery_message
 from tests.support import forks
@@ -219,7 +219,7 @@ class RoutesTest(unittest.TestCase):
         for limit in (170, 9_999):
             found, after = [], None
             while after or not found:
-                _, page = queue.inspect(limit, find=MessageSearch("москва"), after=after)
+                _, page = list_messages(queue, limit, find=MessageSearch("москва"), after=after)
                 found += [each.id for each in page]
                 after = page.after
             self.assertEqual(found, in_order)
@@ -229,7 +229,7 @@ class RoutesTest(unittest.TestCase):
         ids = queue.enqueue_many(json=[{"order_id": number} for number in range(3_000)])
         search = MessageSearch('"order_id": 2711')
         with mock.patch.object(search, "_matches", wraps=search._matches) as compare:
-            _, page = queue.inspect(9, find=search)
+            _, page = list_messages(queue, 9, find=search)
         self.assertEqual([each.id for each in page], [ids[2711]])
         self.assertLess(compare.call_count, 300)
 
