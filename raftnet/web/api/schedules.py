@@ -10,7 +10,7 @@ import time
 from raftnet.client.calls import schedules
 from raftnet.client.calls.schedules import Schedule
 from raftnet.client.running import perform
-from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.checks import queue_name, to_bytes
 from raftnet.config import MachineConfig
 from raftnet.input.quantities import read_time
 from raftnet.report.jsonforms import enqueued_object, schedule_object
@@ -63,7 +63,7 @@ async def run_schedule(call: Call) -> Response:
                 409, "the schedule has a different message now, so nothing was enqueued: check it"
             )
 
-    queue, name = call.names["queue"], call.name("name")
+    queue, name = queue_name(call.names["queue"]), call.name("name")
     now_s = int(time.time())
     message_id = await perform(call.client, lambda _: schedules.run(queue, name, now_s, check))
     if message_id is None:

@@ -13,6 +13,7 @@ from weakref import WeakKeyDictionary
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.calls.surveys import largest_groups
 from raftnet.client.running import perform
+from raftnet.client.values.checks import queue_name
 from raftnet.report.jsonforms import Object, printable
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
@@ -49,7 +50,7 @@ async def get_groups(call: Call) -> Response:
     """Return a page of a queue's groups with their numbers of messages, the largest first. The JSON
     has the same form as the counts of dead letters by reason."""
     stream = stream_of(call)
-    name = call.names["queue"]
+    name = queue_name(call.names["queue"])
     leader = await stream.leader()
     reads = _READS.setdefault(stream, {})
     shared = reads.pop(name, None) or _Reads(SharedRead(), SharedRead())

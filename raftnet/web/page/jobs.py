@@ -113,7 +113,7 @@ async def list_page(
 def _page_of(names: Iterable[bytes], after: str, row_of: Callable[[bytes], Object]) -> Object:
     """Return the rows of the first names after the cursor, which is an escaped name."""
     ordered = sorted(names)
-    start = bisect_right(ordered, unquote_to_bytes(after))
+    start = bisect_right(ordered, unquote_to_bytes(to_bytes(after)))
     shown = ordered[start : start + SHOWN]
     cursor = None
     if start + SHOWN < len(ordered):

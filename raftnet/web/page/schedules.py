@@ -21,7 +21,7 @@ from raftnet.client.aio.client import AsyncClient
 from raftnet.client.calls import schedules
 from raftnet.client.calls.topics import as_text
 from raftnet.client.running import perform
-from raftnet.client.values.checks import to_bytes
+from raftnet.client.values.checks import queue_name, to_bytes
 from raftnet.report.jsonforms import Object, printable
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
@@ -145,7 +145,7 @@ async def get_schedules(call: Call) -> Response:
 
 async def get_schedule(call: Call) -> Response:
     """Return a schedule's message, and the facts that decide what happens if it is enqueued now."""
-    queue, name = call.names["queue"], call.name("name")
+    queue, name = queue_name(call.names["queue"]), call.name("name")
     stored, description = await asyncio.gather(
         perform(call.client, lambda _: schedules.get(queue, name)), call.queue.describe()
     )

@@ -14,6 +14,7 @@ from raftnet.localcluster.processes import wait_until
 from raftnet.report.clusterview import Finding
 from raftnet.web.page import files
 from raftnet.web.page.jobs import jobs_object, list_page
+from raftnet.web.page.routes import ROUTES
 from raftnet.web.page.sentences import finding_object
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Bound, Description, DescriptionWith
@@ -353,6 +354,19 @@ class QuestionsTest(unittest.TestCase):
             status, found = self.whole.ask(path)
             self.assertEqual(status, 400, (path, found))
         self.assertEqual(self.whole.ask("page/other.js")[0], 404)
+
+    def test_no_route_fails_on_a_long_or_odd_value(self):
+        for route in ROUTES:
+            if route.path == "/page/stream":  # it has no end
+                continue
+            for value in ("x" * 300, "%FF", "9" * 30):
+                paths = [re.sub(r"\{\w+\}", value, route.path[1:])]
+                plain = re.sub(r"\{\w+\}", "1", route.path[1:])
+                paths += [f"{plain}?{each.name}={value}" for each in route.parameters]
+                for path in paths:
+                    with self.subTest(path):
+                        self.assertNotEqual(self.whole.ask(path)[0], 500)
+        self.assertEqual(self.whole.ask(f"queues/{'x' * 256}/schedules/s/run", "POST")[0], 400)
 
 
 if __name__ == "__main__":
