@@ -149,7 +149,9 @@ class RootTest(unittest.TestCase):
     def test_the_dashboard(self):
         url = f"http://127.0.0.1:{self.port}{self.prefix}"
         with Browser() as browser:
-            page = browser.open(url)
+            page = browser.open()
+            page.watch_network()
+            page.go(url)
             page.sees("All is well.")
             page.run("location.hash = '#/queues'")
             page.type("form input[name=queue]", "from/page")

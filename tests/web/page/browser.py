@@ -153,7 +153,7 @@ class Browser:
         target = created["targetId"]
         session = self.call("Target.attachToTarget", targetId=target, flatten=True)["sessionId"]
         page = self.pages[session] = Page(self, session, target)
-        for domain in ("Page", "Runtime", "Log", "Network"):
+        for domain in ("Page", "Runtime", "Log"):
             page.call(f"{domain}.enable")
         page.resize(width, height)
         if url != "about:blank":
@@ -170,11 +170,16 @@ class Page:
         self._target = target
         self.errors: list[str] = []
         self.paused: list[tuple[str, dict]] = []  # events of the Fetch domain
-        self.requests: deque[str] = deque(maxlen=10_000)  # method and address
 
     def call(self, method: str, **parameters) -> Any:
         """What the browser answers for this tab."""
         return self._browser.call(method, self._session, **parameters)
+
+    def watch_network(self) -> None:
+        """From now on, keep each request's method and address in `requests`, and allow the commands
+        of the Network domain. That costs the browser about a tenth more CPU time."""
+        self.requests: deque[str] = deque(maxlen=10_000)
+        self.call("Network.enable")
 
     def note(self, method: str, told: dict) -> None:
         """An event of this tab."""

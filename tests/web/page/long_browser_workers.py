@@ -257,6 +257,7 @@ class FormsTest(unittest.TestCase):
         self.client.kv_put(f"z/deep/Needle{MARKUP}", "sharp")
         page = self.open("keys")
         page.sees("a/")
+        page.watch_network()
         page.press("/")
         page.call("Input.insertText", text="nEEDLE")
         page.sees("1 match in 21,001 keys. Values are not searched.")

@@ -435,6 +435,7 @@ class SecuredTest(unittest.TestCase):
 
     def test_the_live_view_until_the_token_is_revoked(self):
         page, root = self.page, self.web.root
+        page.watch_network()
         page.log_in(f"{self.web.url}/#/queues/jobs", self.web.token("writer"))
         page.sees("live, ")
         page.sees("writer (write)")
