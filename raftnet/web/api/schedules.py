@@ -63,7 +63,7 @@ async def run_schedule(call: Call) -> Response:
                 409, "the schedule has a different message now, so nothing was enqueued: check it"
             )
 
-    queue, name = queue_name(call.names["queue"]), call.name("name")
+    queue, name = queue_name(call.queue.name), call.name("name")
     now_s = int(time.time())
     message_id = await perform(call.client, lambda _: schedules.run(queue, name, now_s, check))
     if message_id is None:

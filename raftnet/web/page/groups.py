@@ -50,7 +50,7 @@ async def get_groups(call: Call) -> Response:
     """Return a page of a queue's groups with their numbers of messages, the largest first. The JSON
     has the same form as the counts of dead letters by reason."""
     stream = stream_of(call)
-    name = queue_name(call.names["queue"])
+    name = queue_name(call.queue.name)
     leader = await stream.leader()
     reads = _READS.setdefault(stream, {})
     shared = reads.pop(name, None) or _Reads(SharedRead(), SharedRead())

@@ -145,7 +145,7 @@ async def get_schedules(call: Call) -> Response:
 
 async def get_schedule(call: Call) -> Response:
     """Return a schedule's message, and the facts that decide what happens if it is enqueued now."""
-    queue, name = queue_name(call.names["queue"]), call.name("name")
+    queue, name = queue_name(call.queue.name), call.name("name")
     stored, description = await asyncio.gather(
         perform(call.client, lambda _: schedules.get(queue, name)), call.queue.describe()
     )
