@@ -2,23 +2,25 @@
 """Compare raftnet with etcd, RabbitMQ's quorum queues and NATS JetStream: `compare.py --help`."""
 
 import argparse
+import contextlib
+import functools
 import os
 import signal
 import sys
 import tempfile
-from collections.abc import Callable, Collection
 from pathlib import Path
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.errors import RaftnetError
 from tools.experiments.machine import describe
+from tools.measure.arguments import checkout, names_of, positive
 from tools.peers.etcdpeer import ETCD
 from tools.peers.loads import LOADS, build_generator, run_load
 from tools.peers.natspeer import NATS
-from tools.peers.peer import find_program
+from tools.peers.peer import Cluster, Peer, find_program
 from tools.peers.rabbitmqpeer import RABBITMQ
-from tools.peers.raftnetpeer import RAFTNET
+from tools.peers.raftnetpeer import RAFTNET, other_raftnet
 from tools.peers.report import Results, report_lines
 
 PEERS = {peer.name.lower(): peer for peer in (RAFTNET, ETCD, RABBITMQ, NATS)}
@@ -36,15 +38,30 @@ example:
 """
 
 
-def compare(options: argparse.Namespace, generator: Path) -> list[Results]:
-    """Run each load on each system once per round."""
-    results = [Results(PEERS[name]) for name in options.systems]
+def compare(options: argparse.Namespace, stack: contextlib.ExitStack) -> list[Results]:
+    """Run each load on each system once per round. `stack` removes what outlasts a run."""
+    results = [Results(peer) for peer in _peers(options)]
+    kept: dict[tuple[str, Peer], Cluster] = {}
+
+    @functools.cache
+    def generator_of(directory: str) -> Path:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="raftnet-"))
+        return build_generator(folder, directory)
+
+    def cluster_for(load: str, peer: Peer) -> contextlib.AbstractContextManager[Cluster]:
+        if not options.keep_clusters:
+            return peer.start()
+        if (load, peer) not in kept:
+            kept[load, peer] = stack.enter_context(peer.start())
+        return contextlib.nullcontext(kept[load, peer])
+
     for number in range(1, options.rounds + 1):
         for name in options.loads:
             for each in results if number % 2 else reversed(results):
                 if not LOADS[name].suits(each.peer):
                     continue
-                with each.peer.start() as cluster:
+                generator = generator_of(each.peer.checkout)
+                with cluster_for(name, each.peer) as cluster:
                     figures = run_load(LOADS[name], each.peer, cluster, generator, options.seconds)
                 each.version = cluster.version
                 each.runs.setdefault(name, []).append(figures)
@@ -56,20 +73,11 @@ def compare(options: argparse.Namespace, generator: Path) -> list[Results]:
     return results
 
 
-def _names(choices: Collection[str]) -> Callable[[str], list[str]]:
-    def parse(text: str) -> list[str]:
-        for name in text.split(","):
-            if name not in choices:
-                raise argparse.ArgumentTypeError(f"expected {', '.join(choices)}, got {name!r}")
-        return list(dict.fromkeys(text.split(",")))
-
-    return parse
-
-
-def _positive(text: str) -> int:
-    if not (text.isascii() and text.isdigit() and int(text)):
-        raise argparse.ArgumentTypeError(f"expected a whole number above 0, got {text!r}")
-    return int(text)
+def _peers(options: argparse.Namespace) -> list[Peer]:
+    peers = [PEERS[name] for name in options.systems]
+    if options.against:
+        peers.append(other_raftnet(options.against))
+    return peers
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -81,31 +89,42 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument(
         "--systems",
-        type=_names(PEERS),
+        type=names_of(PEERS),
         default=list(PEERS),
         metavar="NAME,...",
         help=f"default: {','.join(PEERS)}",
     )
     parser.add_argument(
         "--loads",
-        type=_names(LOADS),
+        type=names_of(LOADS),
         default=list(LOADS),
         metavar="NAME,...",
         help=f"default: {','.join(LOADS)}",
     )
     parser.add_argument(
         "--rounds",
-        type=_positive,
+        type=positive,
         default=5,
         metavar="N",
         help="runs of each load on each system (default: %(default)s)",
     )
     parser.add_argument(
         "--seconds",
-        type=_positive,
+        type=positive,
         default=3,
         metavar="N",
         help="length of a run, after its warm-up (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--against",
+        type=checkout,
+        metavar="DIRECTORY",
+        help="add a column for that checkout's nodes, with its own load generator",
+    )
+    parser.add_argument(
+        "--keep-clusters",
+        action="store_true",
+        help="save time by using one cluster for all runs of a load on a system",
     )
     return parser
 
@@ -128,8 +147,8 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # removes the clusters' files
     try:
         _check(options)
-        with tempfile.TemporaryDirectory(prefix="raftnet-") as folder:
-            results = compare(options, build_generator(folder))
+        with contextlib.ExitStack() as stack:
+            results = compare(options, stack)
         print(*report_lines(results), "", sep="\n")
         for name, text in describe().items():
             print(f"- {name}: {text}")

@@ -72,6 +72,16 @@ class CompareTest(unittest.TestCase):
             ),
         )
         self.assertIn("| raftnet 1.2 | an enqueue | the log, on two of three nodes |", lines)
+        self.assertIn("| 64 clients, one enqueue in flight each | 0.59 |", lines)
+        self.assertIn("| 32 producers and 32 consumers, acknowledged messages | - |", lines)
+
+    def test_a_cluster_serves_one_run_unless_it_is_kept(self):
+        start = mock.Mock(wraps=compare.PEERS["raftnet"].start)
+        compare.PEERS["raftnet"] = compare.PEERS["raftnet"]._replace(start=start)
+        self.main("--systems=raftnet", "--loads=lone", "--rounds=3")
+        self.assertEqual(start.call_count, 3)
+        self.main("--systems=raftnet", "--loads=clients,http", "--rounds=3", "--keep-clusters")
+        self.assertEqual(start.call_count, 5)
 
     def test_the_systems_take_turns(self):
         self.main("--systems=raftnet,etcd", "--loads=http", "--rounds=2")
@@ -81,6 +91,7 @@ class CompareTest(unittest.TestCase):
         compare.find_program.side_effect = RaftnetError("etcd is not installed")
         for words, expected, text in (
             ("--rounds=0", 2, "above 0"),
+            ("--against=nowhere", 2, "a checkout"),
             ("--loads=x", 2, "lone, "),
             ("--systems=nats --loads=http", 1, "add raftnet"),
             ("--systems=raftnet,etcd", 1, "not installed"),

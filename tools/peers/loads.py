@@ -61,8 +61,9 @@ LOADS = {
 }
 
 
-def build_generator(folder: str) -> Path:
-    """Compile the load generator into the folder, and return its path. Raises RaftnetError."""
+def build_generator(folder: str, checkout: str) -> Path:
+    """Compile a checkout's load generator into the folder, and return its path. Raises
+    RaftnetError."""
     program = Path(folder, "load")
     done = subprocess.run(
         [
@@ -71,7 +72,7 @@ def build_generator(folder: str) -> Path:
             "-Wall",
             "-o",
             program,
-            *_FOLDER.glob("generator/*.c"),
+            *Path(checkout).glob("tools/peers/generator/*.c"),
             "-lnghttp2",
             "-lz",
         ],

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from raftnet.errors import RaftnetError
 from tools.experiments.system import ServerProcess
-from tools.processes import port_is_taken, wait_until
+from tools.processes import ROOT, port_is_taken, wait_until
 
 NODES = 3
 START_S = 120.0  # only a guard against hanging
@@ -36,6 +36,7 @@ class Peer(NamedTuple):
     syncs: str  # likewise: what is on disk before the reply
     has_consumers: bool = True
     has_http: bool = False
+    checkout: str = ROOT  # whose load generator is used
 
 
 def find_program(name: str) -> str:

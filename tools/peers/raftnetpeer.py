@@ -1,10 +1,11 @@
-"""raftnet as this checkout has it, with default options."""
+"""raftnet as this checkout or another one has it, with default options."""
 
 import contextlib
 from collections.abc import Iterator
 
 from raftnet import VERSION
 from raftnet.localcluster.webprocess import WebProcess
+from tools.measure.benchcheckouts import cluster_of
 from tools.peers.peer import NODES, START_S, Cluster, Peer
 from tools.processes import LocalCluster, free_ports, port_is_taken, wait_until
 
@@ -21,3 +22,14 @@ def _start() -> Iterator[Cluster]:
 RAFTNET = Peer(
     "raftnet", "raftnet", (), _start, "an enqueue", "the log, on two of three nodes", has_http=True
 )
+
+
+def other_raftnet(checkout: str) -> Peer:
+    """Return the nodes of another checkout as a peer."""
+
+    @contextlib.contextmanager
+    def start() -> Iterator[Cluster]:
+        with cluster_of(checkout, NODES) as cluster:
+            yield Cluster(cluster.start(START_S).leader(START_S).address, f"in {checkout}")
+
+    return RAFTNET._replace(name="other raftnet", start=start, has_http=False, checkout=checkout)

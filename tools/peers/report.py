@@ -18,15 +18,19 @@ class Results:
 
 
 def report_lines(results: list[Results]) -> Iterator[str]:
-    """Yield a table of the medians, with each row's best in bold, and a table of the systems."""
+    """Yield a table of the medians, with each row's best in bold, and a table of the systems. If
+    several systems ran, a table of the first one's ratios to the others follows."""
     results = [each for each in results if each.runs]
     rows = [
-        [row.title, *_cells(name, row, results)]
+        (name, row)
         for name, load in LOADS.items()
         if any(name in each.runs for each in results)
         for row in load.rows
     ]
-    yield from _table(["load", *(each.peer.name for each in results)], rows)
+    yield from _table(
+        ["load", *(each.peer.name for each in results)],
+        [[row.title, *_cells(name, row, results)] for name, row in rows],
+    )
     yield ""
     yield from _table(
         ["system", "an enqueue is", "synced before the reply"],
@@ -35,6 +39,25 @@ def report_lines(results: list[Results]) -> Iterator[str]:
             for each in results
         ],
     )
+    first, *others = results
+    if others:
+        yield ""
+        yield from _table(
+            [f"{first.peer.name} divided by", *(each.peer.name for each in others)],
+            [
+                [row.title, *(_ratio(name, row, first, each) for each in others)]
+                for name, row in rows
+            ],
+        )
+
+
+def _ratio(load: str, row: Row, first: Results, other: Results) -> str:
+    """Return the median of the rounds' ratios."""
+    if load not in first.runs or load not in other.runs:
+        return "-"
+    pairs = zip(first.runs[load], other.runs[load], strict=True)
+    ratio = statistics.median(own[row.figure] / theirs[row.figure] for own, theirs in pairs)
+    return f"{ratio:.2f}"
 
 
 def _cells(load: str, row: Row, results: list[Results]) -> Iterator[str]:

@@ -22,12 +22,12 @@ typedef struct {
     Buffer output;      /* the event loop sends what a protocol appends here */
     bool is_ready;      /* set by the protocol after its handshake */
     void *state;        /* the protocol's own */
+    int in_flight;      /* a protocol adds the deliveries that it begins without `submit` */
     /* The rest belongs to the event loop. */
     int socket;
     Buffer input;
     size_t sent;        /* bytes of `output` */
     bool is_blocked;    /* the socket takes no more */
-    int in_flight;
     double began;       /* the time of the latest request */
 } Connection;
 

@@ -1,5 +1,5 @@
-/* NATS JetStream, with the stream and the pull consumer that nats.py creates. A consumer pulls one
- * message, and waits for the reply to its acknowledgement. */
+/* NATS JetStream, with the stream and the pull consumer that natspeer.py creates. A consumer sends
+ * each acknowledgement together with its next pull. A message counts when the reply arrives. */
 
 #define _GNU_SOURCE     /* for memmem */
 
@@ -41,6 +41,8 @@ static void on_message(Connection *connection, char **words, int word_count, con
     bool is_delivery = word_count == 5;
     if (is_delivery) {
         publish(connection, words[3], "+ACK", strlen("+ACK"));
+        submit(connection, 1);
+        connection->in_flight++;
     } else if (memmem(payload, size, "\"error\"", strlen("\"error\"")) != NULL) {
         fail("a request failed: %.*s", (int)size, payload);
     } else {

@@ -1,5 +1,5 @@
-/* raftnet's protocol (protocol.md), with one session per connection. A consumer leases a message,
- * and waits for the reply to its acknowledgement. */
+/* raftnet's protocol (protocol.md), with one session per connection. A consumer sends each
+ * acknowledgement in one request with its next lease. A message counts when the reply arrives. */
 
 #include <stdlib.h>
 #include <string.h>
@@ -13,16 +13,17 @@ enum { ENQUEUE = 1, LEASE = 9, ACK = 10 };
 enum { FORM_ENQUEUED = 1, FORM_RESULTS = 2 };
 enum { OK = 0, EMPTY = 1 };
 enum { DONE = 0 };
-/* Offsets in a frame. STATUS_AT and ITEM_AT are those of a reply's first result. */
+/* Offsets in a frame. */
 enum { CHECKSUM_AT = 4, VERSION_AT = 8, KIND_AT = 9, BODY_AT = 16, COUNT_AT = 24, FORM_AT = 28,
-       STATUS_AT = 33, ITEM_AT = 38 };
+       RESULTS_AT = 29 };
+/* Offsets in a result, which begins with its length. */
+enum { STATUS_AT = 4, ITEM_AT = 9 };
 enum { LENGTH_BYTES = 4, RECEIPT_BYTES = 16 };
-enum { WAIT_MS = 1000, LEASE_MS = 30000 };
+enum { NO_WAIT = 0, WAIT_MS = 1000, LEASE_MS = 30000 };
 
 typedef struct {
     uint64_t submitted;     /* sequence numbers */
     uint64_t answered;
-    bool is_acknowledging;
 } Session;
 
 /* Append a length that `end_length` fills in, and return its place. */
@@ -70,26 +71,32 @@ static void put_enqueue(Buffer *output) {
     end_length(output, start);
 }
 
-static void put_lease(Buffer *output) {
+static void put_lease(Buffer *output, int wait_ms) {
     size_t start = begin_length(output);
     put_number(output, 1, LEASE);
     put_short_string(output, QUEUE);
     put_number(output, 4, 1);           /* count */
-    put_number(output, 4, WAIT_MS);
+    put_number(output, 4, wait_ms);
     put_number(output, 8, LEASE_MS);
     put_short_string(output, "load");   /* consumer */
     end_length(output, start);
 }
 
-static void acknowledge(Connection *connection, const uint8_t *receipt) {
-    Buffer *output = &connection->output;
-    size_t request = begin_request(connection, 1);
-    size_t command = begin_length(output);
+static void put_ack(Buffer *output, const uint8_t *receipt) {
+    size_t start = begin_length(output);
     put_number(output, 1, ACK);
     put_number(output, 4, 1);           /* count */
     put_bytes(output, receipt, RECEIPT_BYTES);
-    end_length(output, command);
-    end_request(output, request);
+    end_length(output, start);
+}
+
+/* The lease does not wait, because that would delay the reply to the acknowledgement. */
+static void acknowledge_and_lease(Connection *connection, const uint8_t *receipt) {
+    size_t start = begin_request(connection, 2);
+    put_ack(&connection->output, receipt);
+    put_lease(&connection->output, NO_WAIT);
+    end_request(&connection->output, start);
+    connection->in_flight++;
 }
 
 static void open_session(Connection *connection) {
@@ -103,28 +110,36 @@ static void submit(Connection *connection, int count) {
         if (connection->role == PRODUCER) {
             put_enqueue(&connection->output);
         } else {
-            put_lease(&connection->output);
+            put_lease(&connection->output, WAIT_MS);
         }
     }
     end_request(&connection->output, start);
 }
 
-static void on_consumer_reply(Connection *connection, const uint8_t *frame) {
-    Session *session = connection->state;
-    int status = frame[STATUS_AT];
-    if (status == EMPTY) {
-        submit(connection, 1);
-    } else if (status != OK) {
-        fail("a consumer got the status %d", status);
-    } else if (!session->is_acknowledging) {
-        session->is_acknowledging = true;
-        acknowledge(connection, frame + ITEM_AT);
-    } else if (frame[ITEM_AT] == DONE) {
-        session->is_acknowledging = false;
-        finish(connection, 1);
-    } else {
-        fail("a receipt was stale");
+static void on_acknowledged(Connection *connection, const uint8_t *result) {
+    if (result[STATUS_AT] != OK || result[ITEM_AT] != DONE) {
+        fail("an acknowledgement failed with the status %d", result[STATUS_AT]);
     }
+    finish(connection, 1);
+}
+
+static void on_leased(Connection *connection, const uint8_t *result) {
+    if (result[STATUS_AT] == OK) {
+        acknowledge_and_lease(connection, result + ITEM_AT);
+    } else if (result[STATUS_AT] == EMPTY) {
+        submit(connection, 1);
+    } else {
+        fail("a lease failed with the status %d", result[STATUS_AT]);
+    }
+}
+
+/* The last result is that of a lease. If there are two, the first is that of an acknowledgement. */
+static void on_consumer_reply(Connection *connection, const uint8_t *result, int count) {
+    if (count == 2) {
+        on_acknowledged(connection, result);
+        result += LENGTH_BYTES + read_number(result, LENGTH_BYTES);
+    }
+    on_leased(connection, result);
 }
 
 static size_t receive(Connection *connection, const uint8_t *frame, size_t size) {
@@ -140,7 +155,7 @@ static size_t receive(Connection *connection, const uint8_t *frame, size_t size)
     if (frame[FORM_AT] == FORM_ENQUEUED) {
         finish(connection, count);
     } else if (frame[FORM_AT] == FORM_RESULTS && connection->role == CONSUMER) {
-        on_consumer_reply(connection, frame);
+        on_consumer_reply(connection, frame + RESULTS_AT, count);
     } else {
         fail("a request failed, with a reply of the form %d", frame[FORM_AT]);
     }
