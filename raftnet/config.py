@@ -112,6 +112,8 @@ class GatewayConfig:
     reads_slice_ms: int = 10                # which take no longer; one is always answered
     statistics_waiting_max: int = 100       # questions for STATISTICS; then BUSY
     statistics_queues_max: int = 2_500      # in one answer
+    lock_waiters_max: int = 100_000         # clients in line for locks; then BUSY
+    lock_turn_ms: int = 750                 # for a called waiter to take its lock; then the next
     watches_max: int = 50_000               # at one node; then BUSY
     watches_per_client_max: int = 10_000    # on one connection; then TOO_LARGE
     watch_ring_bytes_max: int = 16 * MIB    # newest changes of keys, kept for who comes back

@@ -1,28 +1,26 @@
 """LockState: the logic that Lock and AsyncLock share, which is everything except waiting.
 
 A lock is stored as a key. Each `acquire` makes a new *claim*, which stands for one owner and builds
-its requests (calls/locks.py). Waiters watch the key. The owner renews the lock in the background,
-and keeps trying until the lock expires. A forked child owns none of its parent's locks.
+its requests (calls/locks.py). Waiters line up at the leader. The owner renews the lock in the
+background, and keeps trying until it expires. A forked child owns none of its parent's locks.
 """
 
 import math
 import os
 from typing import Any
 
-from raftnet.client import watching
 from raftnet.client.calls.locks import LockClaim
+from raftnet.client.calls.steps import Steps
 from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.process import this_process
 from raftnet.client.core.renewals import retry_pause_s
 from raftnet.client.values.checks import milliseconds, short_name
-from raftnet.client.values.messages import KeyItem
 from raftnet.client.values.receipts import default_consumer
 from raftnet.client.values.times import Time, to_seconds
 from raftnet.errors import LockError, RaftnetError, StateRefusedError
 
 RENEWALS = 3  # per time to live
-FREEING_EVENTS = (watching.DELETED, watching.EXPIRED, watching.GONE)
 
 
 class LockState:
@@ -41,9 +39,9 @@ class LockState:
         if wait_s is not None:
             self._wait_s = milliseconds(wait_s, "wait_s") / 1000  # this also checks the range
         self._claim = self._new_claim()  # raises now if `ttl_s` is out of range
+        self._newest_claim = self._claim  # of the latest `acquire`, even if that has failed
         self._renewing: Any = None  # the thread or task that renews the lock; `end()` stops it
         self._process = this_process()
-        self._holder = ""  # the owner that was seen last
         self._fatal_error_text = ""  # why the client can never renew the lock
 
     def _new_claim(self) -> LockClaim:
@@ -69,9 +67,7 @@ class LockState:
 
     @property
     def _name(self) -> str:
-        if isinstance(self._key, str):
-            return self._key
-        return self._key.decode("utf-8", "replace")
+        return self._claim.name
 
     # --- acquiring
 
@@ -83,23 +79,14 @@ class LockState:
                 f"this object already holds the lock {self._name}: create a separate "
                 "lock object for each thread or task"
             )
-        claim = self._new_claim()
+        claim = self._newest_claim = self._new_claim()
         if self._wait_s is None:
             return claim, math.inf
         return claim, clock() + self._wait_s
 
-    def _is_free(self, found: KeyItem | None) -> bool:
-        """Return whether the lock is free, given the result of reading its key. If it is held,
-        remember its holder for error messages."""
-        if found is None:
-            return True
-        if not found.expires_ms:
-            raise LockError(
-                f"the key {self._name} cannot be used as a lock, because it holds a "
-                "value without a time to live: choose another name"
-            )
-        self._holder, _, _ = found.text.partition(" ")  # the value is "HOLDER RANDOM_ID"
-        return False
+    def _acquiring(self, claim: LockClaim, end: float) -> Steps[bool]:
+        """Return the operation that takes the lock, and waits until the time `end` at most."""
+        return claim.acquire(self._client._client_state, end, self._client.timeout_s)
 
     def _note_acquired(self, claim: LockClaim) -> None:
         """Record that `claim` has taken the lock."""
@@ -116,7 +103,7 @@ class LockState:
     def _timeout_error(self) -> LockError:
         return LockError(
             f"timed out after {self._wait_s:g} s waiting for the lock {self._name}, "
-            f"which is held by {self._holder}"
+            f"which is held by {self._newest_claim.holder}"
         )
 
     # --- renewing

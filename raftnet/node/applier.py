@@ -22,6 +22,7 @@ from raftnet.node.logs.raftevents import log_membership
 from raftnet.node.membership.memberrequests import MembershipRequests
 from raftnet.node.ports import Task
 from raftnet.node.serving.gateway import Gateway
+from raftnet.node.serving.locklines import LockLines
 from raftnet.node.serving.recentchanges import Held
 from raftnet.node.serving.watches import Watches
 from raftnet.node.snapshots.snapshots import Snapshots
@@ -36,12 +37,13 @@ _MEMBERSHIP = int(EntryKind.MEMBERSHIP)
 class Applier:
     """What one node applies to its machine."""
 
-    def __init__(self, state: NodeState, gateway: Gateway, watches: Watches,
+    def __init__(self, state: NodeState, gateway: Gateway, watches: Watches, lock_lines: LockLines,
                  snapshots: Snapshots, requests: MembershipRequests, access: ConnectionRights,
                  clock: Callable[[], float]):
         self._state = state
         self._gateway = gateway
         self._watches = watches
+        self._lock_lines = lock_lines
         self._snapshots = snapshots
         self._requests = requests
         self._access = access
@@ -170,8 +172,11 @@ class Applier:
             self._access.follow_removals()
         if applied.changes:
             self._watches.changed(state.machine.shards.first_index + index, applied.changes, held)
+            if self._lock_lines.by_key:
+                self._lock_lines.changed(applied.changes)
         if state.machine.shards.has_changed:
             self._watches.follow_map()
+            self._lock_lines.check_all()
             state.due_ms = 0            # the server starts the mover
         if kind == _MEMBERSHIP:
             state.founded = state.founded or decode_membership(entry.payload).founded
@@ -207,4 +212,5 @@ class Applier:
         self._narrated = 0
         self._gateway.reset(machine)
         self._watches.reset(machine)
+        self._lock_lines.check_all()
         self._access.follow_removals(is_new_machine=True)

@@ -46,6 +46,8 @@ class Kind(IntEnum):
     WATCH = 28
     WATCH_EVENT = 29
     UNWATCH = 30
+    LINE_UP = 31
+    TURN = 32
     JOIN = 48
     JOIN_REPLY = 49
     INVITE = 50

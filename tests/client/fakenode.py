@@ -40,6 +40,7 @@ from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands, digests, requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from raftnet.wire.greeting import SHARDING_AT, Sharding
+from raftnet.wire.locklines import GO
 from raftnet.wire.memory import MemoryUse, encode_memory_reply
 from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.snapshots import (Part, Taken, decode_read_snapshot, decode_take_snapshot,
@@ -305,6 +306,9 @@ class _Connection:
             return True
         if kind == Kind.UNWATCH:
             self.answer(Kind.WATCH_EVENT, decode_unwatch(body), encode_watch_ended(0))
+            return True
+        if kind == Kind.LINE_UP:  # it keeps no lines
+            self.answer(Kind.TURN, request_id, GO)
             return True
         if kind == Kind.MEMORY:
             self.answer(Kind.MEMORY_REPLY, request_id, encode_memory_reply(MemoryUse(0, 0, False)))

@@ -125,9 +125,8 @@ class KeysTest(unittest.TestCase):
 
             return command._replace(read=read)
 
-        self.enterContext(
-            mock.patch.object(locks, "keys", mock.Mock(put=slow_put, delete=locks.keys.delete))
-        )
+        slow_keys = mock.Mock(put=slow_put, get=locks.keys.get, delete=locks.keys.delete)
+        self.enterContext(mock.patch.object(locks, "keys", slow_keys))
         for module in (locks, lockstate):
             self.enterContext(mock.patch.object(module, "clock", lambda: passed[0]))
         return self.enterContext(Client([address]))

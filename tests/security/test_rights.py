@@ -25,12 +25,13 @@ TOKENS = {
 # own test.
 _FOR_ALL = {Kind.HELLO, Kind.STATUS, Kind.READ, Kind.WATCH, Kind.UNWATCH, Kind.SURVEY}
 _UNPREFIXED = _FOR_ALL | {Kind.LOG, Kind.STATISTICS, Kind.MEMORY}
+_WRITING = {Kind.REQUEST, Kind.LINE_UP}
 ALLOWED_KINDS = {
     "reader": _UNPREFIXED,
     "shop-reader": _FOR_ALL,
-    "writer": _UNPREFIXED | {Kind.REQUEST},
-    "shop-writer": _FOR_ALL | {Kind.REQUEST},
-    "admin": _UNPREFIXED | {Kind.REQUEST, Kind.CHANGE, Kind.TAKE_SNAPSHOT, Kind.READ_SNAPSHOT},
+    "writer": _UNPREFIXED | _WRITING,
+    "shop-writer": _FOR_ALL | _WRITING,
+    "admin": _UNPREFIXED | _WRITING | {Kind.CHANGE, Kind.TAKE_SNAPSHOT, Kind.READ_SNAPSHOT},
 }
 FOR_ROOT = {
     Operation.TOKEN_PUT,

@@ -14,9 +14,9 @@ from unittest import mock
 from raftnet.errors import ErrorCode, FrameError, RaftnetError
 from raftnet.raft import types
 from raftnet.raft.entry import EntryKind, encode_entry
-from raftnet.wire import (auth, commands, joining, kvcommands, listings, pages, queuecommands,
-                          queueresults, requests, schedules, snapshots, statistics, tokens,
-                          transactions, watches)
+from raftnet.wire import (auth, commands, joining, kvcommands, listings, locklines, pages,
+                          queuecommands, queueresults, requests, schedules, snapshots, statistics,
+                          tokens, transactions, watches)
 from raftnet.wire.bodies import Bodies, Wanted, encode_bodies, encode_bodies_reply
 from raftnet.wire.frames import Kind, encode_frame
 from raftnet.wire.memory import MemoryUse, encode_memory_reply
@@ -320,6 +320,8 @@ class Kinds(unittest.TestCase):
                 'version 5 "v"; 9 EXPIRED k version 6; 9 SIZE q ready 2 leased 1 delayed 3 '
                 'bytes 4'),
             Kind.UNWATCH: (watches.encode_unwatch(7), "of id 7"),
+            Kind.LINE_UP: (locklines.encode_line_up(b"k", 30), "for k after waiting 30 ms"),
+            Kind.TURN: (locklines.GO, "go"),
             Kind.JOIN: (joining.encode_join(77, "h:1", 3), "node 000000000000004d at h:1 as a "
                         "learner that stays returning"),
             Kind.JOIN_REPLY: (joining.encode_join_reply(b"c" * 16), "cluster 6363"),

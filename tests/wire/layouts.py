@@ -13,8 +13,8 @@ from raftnet.raft import membership as memberships
 from raftnet.raft.entry import EntryKind
 from raftnet.raft.types import Snapshot
 from raftnet.storage import damage, metafile, pagetable, records, snapshot
-from raftnet.wire import (bodies, commands, frames, joining, memory, requests, snapshots,
-                          statistics, surveys, watches)
+from raftnet.wire import (bodies, commands, frames, joining, locklines, memory, requests,
+                          snapshots, statistics, surveys, watches)
 from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.operations import Operation
 from raftnet.wire.raftmessages import decode_message, encode_message
@@ -208,6 +208,8 @@ WATCH_LAYOUTS = {
                                    "leased delayed size_bytes"),
     ("UNWATCH",): of_tuple(lambda data: (watches.decode_unwatch(data),), watches.encode_unwatch,
                            "watch"),
+    ("LINE_UP",): of_tuple(locklines.decode_line_up, locklines.encode_line_up, "key waited_ms"),
+    ("TURN",): of_tuple(lambda data: (locklines.decode_turn(data),), lambda go: bytes([go]), "go"),
 }
 
 

@@ -96,6 +96,8 @@ OTHER_LIMITS = {
     "reads_waiting_max": GatewayConfig().reads_waiting_max,
     "log_reply_bytes_max": GatewayConfig().log_reply_bytes_max,
     "log_reply_entries_max": reads._LOG_LIMIT_MAX,
+    "lock_turn_ms": GatewayConfig().lock_turn_ms,
+    "lock_waiters_max": GatewayConfig().lock_waiters_max,
     "orphan_wait_ms": GatewayConfig().orphan_wait_ms,
     "deadline_grain_ms": GatewayConfig().deadline_grain_ms,
     "batch_bytes_max": GatewayConfig().batch_bytes_max,

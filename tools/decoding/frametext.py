@@ -12,7 +12,7 @@ from raftnet.raft.entry import Entry, decode_entries
 from raftnet.raft.membership import QUORUM_RULE_NAMES
 from raftnet.report.entries import entry_lines
 from raftnet.security.credentials import read_token
-from raftnet.wire import (auth, commands, digests, joining, kvcommands, listings, memory,
+from raftnet.wire import (auth, commands, digests, joining, kvcommands, listings, locklines, memory,
                           messagecommands, queuecommands, queueresults, requests, schedules, shards,
                           snapshots, statistics, surveys, tokens, topics, watches)
 from raftnet.wire.bodies import decode_bodies, decode_bodies_reply
@@ -342,6 +342,11 @@ def _snapshot_part(body: bytes) -> str:
 # --- watches
 
 
+def _line_up(body: bytes) -> str:
+    key, waited_ms = locklines.decode_line_up(body)
+    return f"for {describe_name(key)} after waiting {waited_ms} ms"
+
+
 def _watch(body: bytes) -> str:
     asked = watches.decode_watch(body)
     return (("local " if asked.local else "") + f"{watches.WatchWhat(asked.what).name.lower()} "
@@ -471,6 +476,8 @@ _BODIES = {
     Kind.WATCH: _watch,
     Kind.WATCH_EVENT: _watch_event,
     Kind.UNWATCH: lambda body: f"of id {watches.decode_unwatch(body)}",
+    Kind.LINE_UP: _line_up,
+    Kind.TURN: lambda body: "go" if locklines.decode_turn(body) else "wait",
     Kind.JOIN: _join,
     Kind.JOIN_REPLY: lambda body: f"cluster {joining.decode_join_reply(body).hex()}",
     Kind.INVITE: _invite,

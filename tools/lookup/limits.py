@@ -119,5 +119,6 @@ _TABLES: dict[str, dict[str, int | str]] = {
         "connections, if `ulimit -n` allows them": _CONFIG.net.connections_max,
         "watches": _CONFIG.gateway.watches_max,
         "watches on one connection": _CONFIG.gateway.watches_per_client_max,
+        "clients that wait for locks": _CONFIG.gateway.lock_waiters_max,
     },
 }

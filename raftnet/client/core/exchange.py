@@ -144,7 +144,22 @@ class Read:
         return None
 
 
-class NextChange(Read):
+class Cancellable(Read):
+    """A request that stays active at the node until the client sends UNWATCH."""
+
+    @property
+    def needs_unwatch(self) -> bool:
+        """Whether the client must cancel the request when it stops waiting."""
+        return True
+
+    def unwatch(self, request_id: int) -> bytes:
+        """Return the frame that ends the request at the node. Its reply can be ignored."""
+        return frames.encode_frame(
+            Kind.UNWATCH, request_id, watches.encode_unwatch(self._request_id)
+        )
+
+
+class NextChange(Cancellable):
     """A WATCH of a key that lasts until the first change. `answer` is the WATCH_EVENT with that
     change. It is None if the node no longer has the requested changes.
 
@@ -198,12 +213,6 @@ class NextChange(Read):
         """End the watch without a change, because its key belongs to another shard."""
         self._is_over = True
         return None
-
-    def unwatch(self, request_id: int) -> bytes:
-        """Return the frame that ends the watch at the node. Its reply can be ignored."""
-        return frames.encode_frame(
-            Kind.UNWATCH, request_id, watches.encode_unwatch(self._request_id)
-        )
 
 
 class EarlierRequest(Read):

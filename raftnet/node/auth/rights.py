@@ -37,7 +37,7 @@ KINDS: dict[int, Rule] = {
     **dict.fromkeys((Kind.HELLO, Kind.STATUS, Kind.READ, Kind.WATCH, Kind.UNWATCH, Kind.SURVEY),
                     Rule(Role.READ, ())),
     **dict.fromkeys((Kind.LOG, Kind.STATISTICS, Kind.MEMORY), Rule(Role.READ)),
-    Kind.REQUEST: Rule(Role.WRITE, ()),
+    **dict.fromkeys((Kind.REQUEST, Kind.LINE_UP), Rule(Role.WRITE, ())),
     **dict.fromkeys((Kind.CHANGE, Kind.TAKE_SNAPSHOT, Kind.READ_SNAPSHOT), Rule(Role.ADMIN)),
     **dict.fromkeys((Kind.JOIN, Kind.INVITE, Kind.PRE_VOTE, Kind.PRE_VOTE_REPLY, Kind.VOTE,
                      Kind.VOTE_REPLY, Kind.APPEND, Kind.APPEND_REPLY, Kind.HEARTBEAT,
@@ -48,7 +48,7 @@ KINDS: dict[int, Rule] = {
                      Kind.READ_REPLY, Kind.LOG_REPLY, Kind.STATUS_REPLY, Kind.SNAPSHOT_TAKEN,
                      Kind.SNAPSHOT_PART, Kind.WATCH_EVENT, Kind.JOIN_REPLY, Kind.INVITE_REPLY,
                      Kind.CHANGE_REPLY, Kind.MEMORY_REPLY, Kind.STATISTICS_REPLY,
-                     Kind.BODIES_REPLY), Rule(Role.ROOT)),
+                     Kind.BODIES_REPLY, Kind.TURN), Rule(Role.ROOT)),
 }
 # fmt: on
 _OPERATIONS = {row.number: row.rule for row in ROWS}
@@ -60,6 +60,7 @@ _ACTIONS: dict[int, str] = {
     Kind.STATISTICS: "read statistics",
     Kind.MEMORY: "read the memory usage",
     Kind.REQUEST: "change queues or keys",
+    Kind.LINE_UP: "take a lock",
     Kind.CHANGE: "change the members or the leader",
     Kind.TAKE_SNAPSHOT: "take a snapshot",
     Kind.READ_SNAPSHOT: "download a snapshot",
@@ -75,7 +76,7 @@ PARTS_MAX = 50_000
 
 
 class ForbiddenError(Exception):
-    """The refusal of a READ or a WATCH. Its text is for the client."""
+    """The refusal of a READ, a WATCH or a LINE_UP. Its text is for the client."""
 
 
 class TooManyPartsError(Exception):
@@ -189,6 +190,11 @@ class Rights:
         if name is None or (name != asked.name and asked.what != WatchWhat.PREFIX):
             raise self._outside_prefix_error(f"watch {describe_name(asked.name)}")
         return asked._replace(name=name)
+
+    def check_lock(self, key: bytes) -> None:
+        """Raise ForbiddenError if the token may not wait for this lock."""
+        if not key.startswith(self.prefix):
+            raise self._outside_prefix_error(f"take the lock {describe_name(key)}")
 
     def check_survey(self, queue: bytes) -> None:
         """Raise ForbiddenError if the token may not ask about this queue's workers or groups.

@@ -1,4 +1,4 @@
-"""What a client may ask beside commands: reads, the log, watches, a node's status.
+"""What a client may ask beside commands: reads, the log, watches, turns at locks, a node's status.
 
 Rules: READ and LOG are linearizable and the leader's alone, by a read round (ReadIndex, thesis 6.4)
 shared by all reads of a turn; with the local flag any node answers from its own applied state. So
@@ -23,6 +23,7 @@ from raftnet.node.capacity.memory import Memory
 from raftnet.node.logs.raftevents import timing_text
 from raftnet.node.ports import Task
 from raftnet.node.serving.gateway import Gateway
+from raftnet.node.serving.locklines import LockLines
 from raftnet.node.serving.watches import Watches
 from raftnet.node.snapshots.snapshots import Snapshots
 from raftnet.node.state import REPAIRING, NodeState
@@ -32,6 +33,7 @@ from raftnet.storage.disk import BAD_FILE_ERRORS
 from raftnet.wire import listings, moves, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
+from raftnet.wire.locklines import decode_line_up
 from raftnet.wire.operations import Operation, select
 from raftnet.wire.requests import READ_LOCAL, READ_PARTIAL, UNKNOWN_AGE, MemberStatus, NodeStatus
 from raftnet.wire.shards import SET_BYTES
@@ -54,12 +56,13 @@ _STATUS_MAX = 100               # made in a millisecond; the last one serves for
 class Reads:
     """The questions under way at one node."""
 
-    def __init__(self, state: NodeState, gateway: Gateway, watches: Watches,
+    def __init__(self, state: NodeState, gateway: Gateway, watches: Watches, lock_lines: LockLines,
                  snapshots: Snapshots, memory: Memory, access: ConnectionRights,
                  clock: Callable[[], float]):
         self._state = state
         self._gateway = gateway
         self._watches = watches
+        self._lock_lines = lock_lines
         self._snapshots = snapshots
         self._memory = memory
         self._access = access
@@ -78,7 +81,8 @@ class Reads:
         self._handlers = {
             int(Kind.READ): self._read, int(Kind.LOG): self._log, int(Kind.STATUS): self._status,
             int(Kind.TAKE_SNAPSHOT): self._take_snapshot, int(Kind.WATCH): self._watch,
-            int(Kind.READ_SNAPSHOT): self._read_snapshot, int(Kind.UNWATCH): self._unwatch}
+            int(Kind.READ_SNAPSHOT): self._read_snapshot, int(Kind.UNWATCH): self._unwatch,
+            int(Kind.LINE_UP): self._line_up}
         self.answered = 0               # questions, since the process began
         self._statuses = 0, 0, b""      # when the last was made, how many in that time, its bytes
 
@@ -133,6 +137,15 @@ class Reads:
         watched = decode_unwatch(body)
         self._beginning.pop((client, watched), None)
         self._watches.unwatch(client, watched)
+        self._lock_lines.leave(client, watched)
+
+    def _line_up(self, client, request_id: int, body: bytes) -> None:
+        key, waited_ms = decode_line_up(body)
+        if client in self._access.rights:
+            self._access.rights[client].check_lock(key)
+        self._lock_lines.line_up(client, request_id, key, waited_ms)
+        if not self._gateway.is_live(client):       # its connection has ended meanwhile
+            self._lock_lines.client_gone(client)
 
     def _is_wanted(self, question: tuple) -> bool:
         """Whether it is no WATCH that an UNWATCH has overtaken; it is about to be answered."""

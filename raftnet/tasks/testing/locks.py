@@ -2,6 +2,7 @@
 
 from raftnet.client import Leadership, Lock, LockError, StateRefusedError
 from raftnet.client.calls import keys
+from raftnet.client.calls.locks import LockClaim
 from raftnet.client.running import perform
 from raftnet.config import MachineConfig
 
@@ -21,13 +22,13 @@ class MemoryLock(Lock):
         except StateRefusedError as error:
             self._note_renewal(claim, error)
 
-    def _wait_until_free(self, end: float) -> bool:
-        if self._is_free(self._client.kv_get(self._key)):
+    def _take(self, claim: LockClaim, end: float) -> bool:
+        if perform(self._client, lambda _: self._acquiring(claim, end=0.0)):  # does not wait
             return True
         if self._wait_s == 0:
             return False
         raise LockError(
-            f"the lock {self._name} is held by {self._holder}, and a test cannot wait "
+            f"the lock {self._name} is held by {claim.holder}, and a test cannot wait "
             "for it: release it first, or pass wait_s=0"
         )
 

@@ -39,7 +39,7 @@ from raftnet.raft.entry import encode_entry
 from raftnet.tasks.testing.locks import MemoryLeadership, MemoryLock
 from raftnet.tasks.testing.offline import OfflineClient, no_nodes_error
 from raftnet.tasks.testing.queues import RUN_FIRST, MemoryQueue
-from raftnet.wire import commands, requests
+from raftnet.wire import commands, locklines, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.operations import STATE_VERSION
 
@@ -197,6 +197,8 @@ class MemoryClient(OfflineClient):
             return None  # the caller then reads the key
         if question.kind == Kind.WATCH:  # such as that of `job.result()` for a pending job
             raise JobError(f"the job is still pending: {RUN_FIRST}", "pending")
+        if question.kind == Kind.LINE_UP:  # nobody waits for a lock in a test
+            return question.read(self._caller, locklines.GO)
         if question.kind == PAUSE:
             raise RaftnetError(_CANNOT_WAIT)
         if question.kind == Kind.LOG:
