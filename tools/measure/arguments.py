@@ -1,6 +1,8 @@
 """Types of command-line arguments that the measuring tools share."""
 
 import argparse
+import contextlib
+import math
 import os
 from collections.abc import Callable, Collection
 
@@ -29,3 +31,11 @@ def checkout(text: str) -> str:
     if not os.path.isfile(os.path.join(text, "node.py")):
         raise argparse.ArgumentTypeError(f"expected a checkout of raftnet, got {text!r}")
     return os.path.abspath(text)
+
+
+def positive_factor(text: str) -> float:
+    """Parse a finite number above 0."""
+    with contextlib.suppress(ValueError):
+        if 0 < float(text) < math.inf:
+            return float(text)
+    raise argparse.ArgumentTypeError(f"expected a number above 0, got {text!r}")

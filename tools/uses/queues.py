@@ -1,0 +1,107 @@
+"""Loads of queues through the Python clients: bulk work, results, consumers and topics."""
+
+import asyncio
+from itertools import islice
+from typing import Any
+
+from raftnet import AsyncClient
+from tools.uses.bench import BODY, Bench, expect
+from tools.uses.stopwatch import WAIT_S
+
+ENQUEUE_OPTIONS: dict[str, dict[str, Any]] = {
+    "plain": {},
+    "group": {"group": "g"},
+    "keep": {"keep_s": WAIT_S},
+}
+_SUBSCRIBERS = 100
+_SAMPLE = 1000  # of the results that are read one by one, which takes the same time for each
+
+
+def bulk(bench: Bench) -> None:
+    """Time many enqueues, and the results of many jobs."""
+    _results(bench)
+    count = bench.scaled(15_000)
+    for name, options in ENQUEUE_OPTIONS.items():
+        with bench.timed(f"bulk: enqueue_many, {name}", count):
+            bench.client.queue(f"many-{name}").enqueue_many([BODY] * count, **options)
+        with bench.timed(f"bulk: enqueue_batch, {name}", count):
+            bench.fill(f"batch-{name}", count, **options)
+
+
+def _results(bench: Bench) -> None:
+    queue = bench.fill("jobs", bench.scaled(10_000), keep_s=WAIT_S)
+    ids: list[int] = []
+    while messages := queue.lease(WAIT_S, 1000):
+        bench.client.execute([{"ack": message, "result": message.id} for message in messages])
+        ids += [message.id for message in messages]
+    time_results(bench, "bulk: 10,000 finished results", queue, [*map(queue.job, ids)], ids)
+
+
+def time_results(bench: Bench, row: str, owner: Any, jobs: list[Any], results: list[int]) -> None:
+    """Time the reading of finished jobs' results, by their queue or app if that has such a call."""
+    if hasattr(owner, "results"):
+        with bench.timed(row, len(jobs)):
+            expect(owner.results(jobs, WAIT_S), results)
+        return
+    sample = jobs[:_SAMPLE]
+    with bench.timed(row, len(sample)):
+        expect([job.result(WAIT_S) for job in sample], results[:_SAMPLE])
+
+
+def consumers(bench: Bench) -> None:
+    """Time the ways to take messages, dead letters, and a topic."""
+    lone = bench.client.queue("lone")
+    bench.repeat("queue: one enqueue at a time", 200, lambda: lone.enqueue(BODY))
+    bench.repeat("queue: one dequeue at a time", 200, lone.dequeue)
+
+    count = bench.scaled(1000)
+    queue = bench.fill("loop", count)
+    with bench.timed("consume: the plain loop", count):
+        for message in islice(queue.consume(), count):
+            with message:
+                pass
+    asyncio.run(_async_consumers(bench))
+    _failing_messages(bench)
+
+    for number in range(_SUBSCRIBERS):
+        bench.client.queue(f"subscriber{number}").subscribe("topic")
+    topic = bench.client.queue("topic")
+    bench.repeat("topic: an enqueue for 100 subscribers", 100, lambda: topic.enqueue(BODY))
+
+
+async def _async_consumers(bench: Bench) -> None:
+    async with AsyncClient(timeout_s=WAIT_S) as client:
+        queue = client.queue("async")
+        await queue.size()  # connects
+        count = bench.scaled(1000)
+        bench.fill("async", count)
+        with bench.timed("consume: the asyncio loop", count):
+            async for message in queue.consume(wait_s=0):
+                async with message:
+                    pass
+
+        count = bench.scaled(100)
+        bench.fill("async", count)
+        with bench.timed("asyncio: a dequeue that need not wait", count):
+            for _ in range(count):
+                await queue.dequeue(WAIT_S)
+        with bench.timed("asyncio: a waiting dequeue and its enqueue", count):
+            for _ in range(count):
+                await asyncio.gather(queue.dequeue(WAIT_S), queue.enqueue(BODY))
+
+
+def _failing_messages(bench: Bench) -> None:
+    count = bench.scaled(5000)
+    queue = bench.fill("failing", count)
+    queue.configure(delivery_limit=3)
+    with bench.timed("consume: lease and reject 1,000", count):
+        while messages := queue.lease(WAIT_S, 1000):
+            bench.client.reject(messages, "KeyError")
+    with bench.timed("dead letters: search", count):
+        bench.cli("inspect", "-q", "failing", "--state", "dead", "--find", "absent")
+    with bench.timed("dead letters: redrive", count):
+        bench.cli("redrive", "-q", "failing.dead")
+    expect(queue.size().messages, count)
+    with bench.timed("consume: lease and ack 1,000", count):
+        while messages := queue.lease(WAIT_S, 1000):
+            bench.client.ack(messages)
