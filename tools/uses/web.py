@@ -59,7 +59,7 @@ def requests(bench: Bench) -> None:
     with bench.timed("HTTP: take 1,000", pages * 1000):
         for _ in range(pages):
             web.post("/queues/lines/take?count=1000")
-    puts = [{"put": f"key/{number}", "value": {"stock": [number, 2]}} for number in range(1000)]
+    puts = [{"put": f"key/{number}", "value": BODY.decode()} for number in range(1000)]
     body = json.dumps(puts).encode()
     bench.repeat("HTTP: a JSON transaction of 1,000 puts", 4, lambda: web.post("/execute", body))
 
