@@ -2,7 +2,6 @@
 """The command line of raftnet: python3 mqclient.py --help. All of it is in raftnet/cli/."""
 
 import os
-import signal
 import sys
 
 INTERRUPTED = 130
@@ -16,17 +15,8 @@ if __name__ == "__main__" and sys.argv[1:] and sys.argv[1] in SCRIPTS:
     import runpy
     runpy.run_path(os.path.join(ROOT, SCRIPTS[sys.argv.pop(1)]), run_name="__main__")
 elif __name__ == "__main__":
-    # Ctrl-C while modules are read, before anything was asked: an end without a traceback. Who
-    # ignores it (nohup) goes on to do so.
-    loading = signal.getsignal(signal.SIGINT) is signal.default_int_handler
-    if loading:
-        signal.signal(signal.SIGINT, lambda number, frame: os._exit(INTERRUPTED))
-    from raftnet.loading import permanent_objects
-    with permanent_objects():
-        from raftnet.cli.commandline import main
     try:
-        if loading:
-            signal.signal(signal.SIGINT, signal.default_int_handler)
-        sys.exit(main(sys.argv[1:]))
+        from raftnet.cli.start import run_program
     except KeyboardInterrupt:
         sys.exit(INTERRUPTED)
+    sys.exit(run_program(sys.argv[1:]))

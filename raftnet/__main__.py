@@ -51,9 +51,9 @@ def main() -> None:
         with permanent_objects():
             from raftnet.web.command import main as run_web
         sys.exit(run_web(words[1:]))
-    with permanent_objects():
-        from raftnet.cli.commandline import main as run_client
-    sys.exit(run_client(words))
+    from raftnet.cli.start import run_program
+
+    sys.exit(run_program(words))
 
 
 if __name__ == "__main__":

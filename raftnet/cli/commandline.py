@@ -25,11 +25,21 @@ from raftnet.security.credentials import read_url
 
 def main(argv: list[str]) -> int:
     """Run one command, or the prompt where there is none and stdin is a terminal."""
+    return perform(*parse(argv))
+
+
+def parse(argv: list[str]) -> tuple[CommandParser, list[list[str]], list[argparse.Namespace]]:
+    """Return the parser, the words of each command, and the arguments of each command."""
     if sys.stderr is None:          # closed: nobody is told anything, the exit status stays
         sys.stderr = open(os.devnull, "w", encoding="utf-8")
     parser, steps, parsed = _parse(argv)
+    parsed[0].typed = argv
+    return parser, steps, parsed
+
+
+def perform(parser: CommandParser, steps: list[list[str]], parsed: list[argparse.Namespace]) -> int:
+    """Run the commands that `parse` has returned, and return the exit status."""
     arguments = parsed[0]           # what is general is the same in all
-    arguments.typed = argv
     if hasattr(arguments, "topic"):
         return _help(parser, arguments.topic)
     if sys.stdout is None:

@@ -156,7 +156,7 @@ def build_parser(words: list[str] | None = None, listed: bool = False) -> Comman
     """The whole command line. With `words`, only these can be parsed: the parser knows just the
     names of the other commands, and with `listed` their help lines, which completion needs."""
     parser = CommandParser(
-        prog=CLIENT_COMMAND, formatter_class=argparse.RawDescriptionHelpFormatter, epilog=_EPILOG)
+        prog=CLIENT_COMMAND, formatter_class=helpformat.main_formatter, epilog=_EPILOG)
     _add_general(parser)
     parser.add_argument("--version", action="version", version=f"raftnet {VERSION}")
     parser.set_defaults(action=None, servers=None, timeout=None, json=False,

@@ -55,7 +55,7 @@ def run(arguments: argparse.Namespace, options: argparse.Namespace, output: Outp
 def _run(arguments: argparse.Namespace, options: argparse.Namespace, output: Output,
          client: Client | None) -> int:
     resume = getattr(arguments, "resume", None)
-    if isinstance(resume, LinePlace):
+    if resume is not None and isinstance(resume, LinePlace):
         resume = None               # enqueue - has sessions of its own
     try:
         typos.check(arguments, output.say)

@@ -56,6 +56,7 @@ from raftnet.client.calls.schedules import Schedule
 from raftnet.client.client import Client
 from raftnet.client.consumer import Consumer
 from raftnet.client.core.endpoint import Endpoint
+from raftnet.client.formerlayout import add_former_names
 from raftnet.client.keymapping import KeyMapping
 from raftnet.client.locks import Leadership, Lock
 from raftnet.client.queue import Moved, Queue
@@ -106,10 +107,7 @@ __all__ = [
     "SoftTimeLimit", "StateRefusedError", "Statistics", "Status", "StorageError", "Table",
     "TokenRow", "Waiter", "WatchEvent", "Watching", "unwrap_sqs"]
 
-# Stored pickles name these modules.
-sys.modules.update({f"{__name__}.{old}": sys.modules[moved.__module__] for old, moved in (
-    ("operations", Message), ("receipts", LeasedMessage), ("backup", HeldSnapshot),
-    ("changes", Changed))})
+add_former_names()
 
 
 def __getattr__(name: str) -> object:

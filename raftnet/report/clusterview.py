@@ -22,19 +22,19 @@ _OUTSIDE_ROLES = ("founding", "joining")
 
 
 class Look(NamedTuple):
-    """Everybody asked once."""
+    """Everybody asked once. The quoted types are those that `status` need not load."""
 
     servers: list[str]                          # given by whoever asks
     found: dict[str, NodeStatus | str]          # by address asked; a text: why it did not answer
     said: dict[str, str] = {}                   # what nodes without a cluster wait for, by address
-    memory: dict[str, MemoryUse] = {}           # of nodes that tell it, by the address asked
+    memory: "dict[str, MemoryUse]" = {}         # of nodes that tell it, by the address asked
     limits: dict[str, list[Limit]] = {}         # likewise
     statistics: dict[str, Statistics] = {}      # likewise
     has_credential: bool = False                # whoever asked did so over TLS
     views: dict[bytes, View] = {}               # of their store, by cluster id
     shard: int = 0                              # the one shard that this look is about, if any
     store: ShardMap | None = None               # the newest map that is known then
-    figures: Figures | None = None              # of worker pools, if they were read
+    figures: "Figures | None" = None            # of worker pools, if they were read
     backlogs: Backlogs = Backlogs()             # likewise
     baselines: dict[str, Statistics] = {}       # a few minutes older than `statistics`, if known
     absent_ms: dict[int, float] = {}            # by node id; see absences.py

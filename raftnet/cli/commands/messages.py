@@ -62,7 +62,8 @@ _REASON = argument("--reason", metavar="TEXT", type=kinds.reason, default="",
     argument("--keep", metavar="TIME", type=kinds.ttl, default=0.0,
              help="store the result of each message's job, and keep it for this long after the job "
              "has ended; the result command prints it (default: 0, no stored result)"),
-    resume_option(lineplace.resumed, "; when reading stdin, also pass the same input"),
+    resume_option(lambda text: lineplace.resumed(text),     # loads lineplace only for --resume
+                  "; when reading stdin, also pass the same input"),
     takes_text=True, creates_names=True, stray_word="message",
     examples=("enqueue -q jobs 'send mail'",
               "enqueue -q jobs --delay 10m --priority 7 reminder",
@@ -83,7 +84,7 @@ def enqueue(client: Client, arguments: argparse.Namespace, output: Output) -> in
                                  "argument")
         from raftnet.cli.lines.lineactions import enqueue_lines     # slow to load
         return enqueue_lines(client, arguments, output)
-    if isinstance(arguments.resume, lineplace.LinePlace):
+    if arguments.resume is not None and isinstance(arguments.resume, lineplace.LinePlace):
         raise MalformedError("this --resume token is for messages that were read from stdin; pass "
                              "- and the same input")
     if arguments.dedup is not None and len(arguments.message) > 1:

@@ -1,16 +1,39 @@
 """The layout of a command's help: a short usage line, wrapped paragraphs, and examples."""
 
 import argparse
+import os
 from collections.abc import Iterable
 from typing import Any
 
 from raftnet.cli.commands import Command
 
 _ANY_OPTION = argparse.Action(["OPTION..."], "", nargs=0)  # shown as [OPTION...]
+_COLUMNS = 80  # if the terminal's width is unknown
+_MARGIN = 2  # as in argparse
+
+
+def _width() -> int:
+    """Return the width of the help. To find it, argparse would import shutil and every compression
+    module, even if it prints no help."""
+    columns = os.environ.get("COLUMNS", "")
+    if columns.isdecimal() and int(columns) > 0:
+        return int(columns) - _MARGIN
+    try:
+        return (os.get_terminal_size().columns or _COLUMNS) - _MARGIN
+    except OSError:
+        return _COLUMNS - _MARGIN
+
+
+def main_formatter(prog: str) -> argparse.HelpFormatter:
+    """Return the formatter of the main parser, which keeps the line breaks of its texts."""
+    return argparse.RawDescriptionHelpFormatter(prog, width=_width())
 
 
 class HelpFormatter(argparse.HelpFormatter):
     """A formatter that wraps each paragraph, unless the paragraph has line breaks of its own."""
+
+    def __init__(self, prog: str) -> None:
+        super().__init__(prog, width=_width())
 
     def add_usage(
         self,

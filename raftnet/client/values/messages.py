@@ -1,5 +1,6 @@
 """Messages, keys and counts as calls return them."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -85,14 +86,17 @@ class Purged(int):
         return made
 
 
-class MessagePage(list[Listed]):
+class MessagePage(list["Listed"]):      # quoted, so that an enqueue need not load the listings
     """Listed messages. `after` is the cursor for the next page, or None at the end. `counts` has
     the number of all messages of the queue in each state. Its `scheduled` includes the `waiting`
     messages, which `by_state` counts separately."""
 
     after: str | None = None
-    counts = Counts()
     waiting = 0
+
+    def __init__(self, rows: Iterable[Listed] = ()):
+        super().__init__(rows)
+        self.counts = Counts()
 
     @property
     def by_state(self) -> dict[str, int]:

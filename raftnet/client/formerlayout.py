@@ -1,0 +1,26 @@
+"""Resolves the former names of the client's modules, which stored pickles contain."""
+
+import importlib
+import sys
+from types import ModuleType
+
+_PRESENT_NAMES = {
+    "operations": "values.messages",
+    "receipts": "values.receipts",
+    "backup": "admin.backup",
+    "changes": "admin.changes",
+}
+
+
+def add_former_names() -> None:
+    """Make former names such as `raftnet.client.operations` importable. This does not load the
+    present modules, which a short command may not need."""
+    for former, present in _PRESENT_NAMES.items():
+        module = _forwarding_module(f"raftnet.client.{former}", f"raftnet.client.{present}")
+        sys.modules[module.__name__] = module
+
+
+def _forwarding_module(name: str, target: str) -> ModuleType:
+    module = ModuleType(name)
+    vars(module)["__getattr__"] = lambda wanted: getattr(importlib.import_module(target), wanted)
+    return module
