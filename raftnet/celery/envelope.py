@@ -15,8 +15,8 @@ from typing import Any
 from kombu.compression import compress
 from kombu.utils.json import dumps, object_hook
 
-from raftnet.config import MachineConfig, WireConfig
 from raftnet.input.jsonbounds import parse_json
+from raftnet.limits import MachineConfig, WireConfig
 
 Envelope = dict[str, Any]
 

@@ -12,7 +12,7 @@ from raftnet.celery.cluster import Cluster
 from raftnet.celery.envelope import Envelope
 from raftnet.client import Queue, RaftnetError
 from raftnet.client.values.newdelays import SinceEnqueue
-from raftnet.config import MachineConfig
+from raftnet.limits import MachineConfig
 
 _PRIORITY_MAX = MachineConfig().priorities - 1
 _PUBLISH_ID = "raftnet_publish_id"  # a property that is never stored

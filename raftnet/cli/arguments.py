@@ -12,7 +12,6 @@ from raftnet.client.admin.changes import is_node_id
 from raftnet.client.values.checks import COUNT_MAX, bounded_milliseconds, reason_text
 from raftnet.client.values.receipts import format_receipt, parse_receipt
 from raftnet.client.values.statuses import LIMIT_MEANING
-from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import AROUND, INVISIBLE, QUOTES, read_address, read_addresses
 from raftnet.input.messageuuids import id_in_uuid
@@ -21,6 +20,7 @@ from raftnet.input.plaintext import checked_encoding
 from raftnet.input.quantities import read_size, read_time, read_whole
 from raftnet.input.quoting import shown
 from raftnet.input.redaction import hide_tokens
+from raftnet.limits import MachineConfig, WireConfig
 from raftnet.security.credentials import is_url
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION, SESSION_BYTES
 

@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
-from raftnet.config import KIB, MIB
 from raftnet.errors import MalformedError
+from raftnet.limits import KIB, MIB
 
 READ_BYTES = 256 * KIB
 

@@ -27,7 +27,7 @@ from raftnet.client.values.receipts import (
     LeasedMessage,
     format_receipt,
 )
-from raftnet.config import WireConfig
+from raftnet.limits import WireConfig
 from raftnet.wire.kvcommands import KvItem
 from raftnet.wire.listings import Listed
 from raftnet.wire.queuecommands import Expired, Overflow, Setting

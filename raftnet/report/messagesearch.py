@@ -13,7 +13,7 @@ from raftnet.client.calls.steps import Steps
 from raftnet.client.running import perform
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.searchtext import SearchText, Sieve, passes
-from raftnet.config import MachineConfig
+from raftnet.limits import MachineConfig
 from raftnet.report.storedcalls import call_text
 from raftnet.wire.fields import TEXT_BYTES_MAX
 from raftnet.wire.listings import (

@@ -12,8 +12,8 @@ jobs, its *children*, with `gather`.
 import enum
 from typing import NamedTuple
 
-from raftnet.config import WireConfig
 from raftnet.errors import MalformedError
+from raftnet.limits import WireConfig
 
 KEY_BYTES_MAX = WireConfig().queue_name_bytes_max
 

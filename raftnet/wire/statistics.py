@@ -61,7 +61,7 @@ class Table(NamedTuple):
 
 class Limit(NamedTuple):
     """How much of one of a node's limits is in use: `used` of `maximum`. `name` says which limit,
-    for example "keys_max" for the number of keys. raftnet/config.py describes most of them."""
+    for example "keys_max" for the number of keys. raftnet/limits.py describes most of them."""
 
     name: str
     used: int

@@ -19,12 +19,12 @@ from raftnet.client.client import Client
 from raftnet.client.running import perform
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.timelines import excerpt
-from raftnet.config import WireConfig
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
 from raftnet.input.bounded import InputLimit
 from raftnet.input.jsonbounds import VALUE_LEVELS_MAX, JsonLimitError
 from raftnet.input.jsontext import read_json
 from raftnet.input.shellwords import queue_option
+from raftnet.limits import WireConfig
 from raftnet.report.jobtexts import waits_text
 from raftnet.wire.reservedkeys import JobKeys
 

@@ -12,12 +12,12 @@ from raftnet.cli.terminal.results import json_text
 from raftnet.client.client import Client
 from raftnet.client.transactions import json_object, split_document
 from raftnet.client.values.checks import to_bytes
-from raftnet.config import MIB
 from raftnet.errors import MalformedError
 from raftnet.input.bounded import InputLimit, read_file
 from raftnet.input.jsontext import read_json
 from raftnet.input.names import describe_name, is_padded
 from raftnet.input.quoting import shortened, shown
+from raftnet.limits import MIB
 from raftnet.report.jsonforms import outcome_object
 
 COMMANDS = Commands()

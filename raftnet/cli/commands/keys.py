@@ -16,10 +16,10 @@ from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.client.values.checks import message_data, to_bytes
 from raftnet.client.values.units import seconds_text
-from raftnet.config import WireConfig
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError, StateRefusedError
 from raftnet.input.bounded import InputLimit, InputTooLargeError
 from raftnet.input.quoting import shown
+from raftnet.limits import WireConfig
 from raftnet.report.jsonforms import item_object, key_object
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvItem

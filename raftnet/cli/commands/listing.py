@@ -43,7 +43,6 @@ from raftnet.client.values.checks import COUNT_MAX, to_bytes
 from raftnet.client.values.history import MESSAGE_BYTES
 from raftnet.client.values.timelines import excerpt
 from raftnet.client.values.tracebacks import candidates
-from raftnet.config import MachineConfig
 from raftnet.errors import (
     ErrorCode,
     MalformedError,
@@ -51,6 +50,7 @@ from raftnet.errors import (
     RaftnetError,
     RefusedError,
 )
+from raftnet.limits import MachineConfig
 from raftnet.report.finishedjobs import STATUS_TEXTS
 from raftnet.report.jobtexts import shown_state
 from raftnet.report.jsonforms import inspected_object, printable

@@ -19,9 +19,9 @@ from raftnet.cli.commands.keys import value_given
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
-from raftnet.config import MachineConfig
 from raftnet.input.bounded import InputLimit
 from raftnet.input.timetable import UTC, load_zone
+from raftnet.limits import MachineConfig
 from raftnet.report.jsonforms import schedule_object
 
 COMMANDS = Commands()

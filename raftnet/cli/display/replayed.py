@@ -13,8 +13,8 @@ of the entry that ends the wait.
 
 from typing import NamedTuple
 
-from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import MalformedError, RaftnetError
+from raftnet.limits import MachineConfig, WireConfig
 from raftnet.machine.machine import Applied, Machine
 from raftnet.raft.entry import Entry, EntryKind
 from raftnet.wire import commands, requests

@@ -30,8 +30,8 @@ from raftnet.client import pacing
 from raftnet.client.client import Client
 from raftnet.client.core.unreachable import stay_silent
 from raftnet.client.values.messages import Message
-from raftnet.config import MachineConfig
 from raftnet.errors import NoAnswerError, RefusedError
+from raftnet.limits import MachineConfig
 from raftnet.report.jsonforms import message_object
 
 MOMENT_S = 0.001  # a wait too short to notice

@@ -27,9 +27,9 @@ from raftnet.client.client import Client
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.session import FRAME_COMMAND_BYTES_MAX, FRAME_COMMANDS_MAX
 from raftnet.client.values.checks import queue_name
-from raftnet.config import WireConfig
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError
 from raftnet.input.plaintext import is_blank
+from raftnet.limits import WireConfig
 
 IDS_HELD_MAX = 1_000            # until they are printed
 _END = object()

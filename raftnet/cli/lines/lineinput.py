@@ -18,10 +18,10 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 
 from raftnet.client.blocking.threads import start_thread
-from raftnet.config import MIB, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
 from raftnet.input.bounded import READ_BYTES, InputLimit, limit_text, read_bounded
 from raftnet.input.plaintext import DEFAULT_ENCODING, Options, clean_blocks
+from raftnet.limits import MIB, WireConfig
 
 SKIPPED_LINE_BYTES_MAX = 64 * MIB   # a longer line may never end, so the reading stops there
 _AHEAD = 4                  # pieces that the thread reads before they are wanted

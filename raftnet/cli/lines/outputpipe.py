@@ -28,7 +28,7 @@ from raftnet.client.blocking.threads import start_thread
 from raftnet.client.client import Client
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.messages import Message
-from raftnet.config import MachineConfig
+from raftnet.limits import MachineConfig
 
 AT_ONCE_S = 0.05
 _BATCH_MAX = MachineConfig().dequeue_count_max

@@ -17,9 +17,9 @@ from raftnet.client.values.arguments import checked_limit
 from raftnet.client.values.checks import check_ids, queue_name, to_bytes
 from raftnet.client.values.storedsteps import Head
 from raftnet.client.values.timelines import UNREADABLE, timeline
-from raftnet.config import MachineConfig
 from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
 from raftnet.input.quoting import shown
+from raftnet.limits import MachineConfig
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.listings import START, Query, State
 from raftnet.wire.reservedkeys import EVENTS, STEPS

@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from raftnet.wire.shards import ShardMap, View, set_of
 from raftnet.wire.slots import SLOTS
-from raftnet.wire.text.shards import describe_slots
+from raftnet.wire.text.describevalues import describe_slots
 
 # A reassigned slot's epoch rises by two, because the lost cluster may have packed the slot once
 # more, and a client may have seen that row.

@@ -9,9 +9,9 @@ from collections.abc import Iterable
 from raftnet.client.values.options import Delay, Tag, tag_text
 from raftnet.client.values.statuses import LIMIT_MEANING
 from raftnet.client.values.times import FORMS, to_seconds
-from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
 from raftnet.input.quoting import shown
+from raftnet.limits import MachineConfig, WireConfig
 from raftnet.wire import requests
 from raftnet.wire.commands import Status
 

@@ -10,7 +10,7 @@ import zlib
 from typing import NamedTuple
 
 from raftnet.client.values.poolfigures import Record, TaskFigures, decode
-from raftnet.config import WireConfig
+from raftnet.limits import WireConfig
 
 _MARK = b"update"
 _HEADER = struct.Struct(">6s8sI")  # the mark, the pool's id, and the CRC-32 of the totals

@@ -6,9 +6,9 @@ from typing import Any, NamedTuple, NoReturn
 from raftnet.client.values.checks import reason_text
 from raftnet.client.values.endings import reason_of
 from raftnet.client.values.payloads import json_data
-from raftnet.config import WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 from raftnet.input.jsonbounds import parse_json
+from raftnet.limits import WireConfig
 from raftnet.wire import jobs
 from raftnet.wire.commands import Status
 from raftnet.wire.listings import Listed

@@ -11,8 +11,8 @@ A *gather* is a step that starts *child* jobs and collects their results.
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
-from raftnet.config import WireConfig
 from raftnet.input.jsonbounds import parse_json
+from raftnet.limits import WireConfig
 from raftnet.wire.reservedkeys import JobKeys
 
 KEPT_S = 90 * 86_400

@@ -33,7 +33,7 @@ from raftnet.client.calls.steps import PAUSE, Command, Question, result_of
 from raftnet.client.calls.workflows import remove_leftovers
 from raftnet.client.values.receipts import is_acknowledged
 from raftnet.client.values.times import Time
-from raftnet.config import MachineConfig, WireConfig
+from raftnet.limits import MachineConfig, WireConfig
 from raftnet.machine.machine import Machine
 from raftnet.raft.entry import encode_entry
 from raftnet.tasks.testing.locks import MemoryLeadership, MemoryLock

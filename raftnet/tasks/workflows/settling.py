@@ -3,7 +3,7 @@
 import contextlib
 from typing import Any
 
-from raftnet.config import MachineConfig
+from raftnet.limits import MachineConfig
 from raftnet.tasks.calls import Operation
 from raftnet.tasks.workflows import children
 from raftnet.tasks.workflows.checkpoints import (

@@ -6,6 +6,7 @@ from itertools import islice
 
 from raftnet.wire.auth import Role
 from raftnet.wire.queuecommands import Expired, Overflow, Setting
+from raftnet.wire.shards import slots_in
 
 MESSAGE_BYTES_SHOWN = 200
 MESSAGES_SHOWN = 100
@@ -131,3 +132,20 @@ def describe_rights(role: int, prefix: bytes, expires_ms: int, readable: bool = 
     return (f"role {describe_number(Role, role)}"
             + (f" prefix {describe_name(prefix)}" if prefix else "")
             + (f" expires {expiry}" if expires_ms else ""))
+
+
+def describe_slots(slots: int) -> str:
+    """Describe a set of slots as ranges, such as `3 7-9`."""
+    runs: list[list[int]] = []  # each run has consecutive slots
+    for slot in slots_in(slots):
+        if runs and runs[-1][-1] == slot - 1:
+            runs[-1].append(slot)
+        else:
+            runs.append([slot])
+    return describe_list(map(_describe_run, runs), len(runs))
+
+
+def _describe_run(consecutive_slots: list[int]) -> str:
+    if len(consecutive_slots) == 1:
+        return str(consecutive_slots[0])
+    return f"{consecutive_slots[0]}-{consecutive_slots[-1]}"

@@ -11,7 +11,7 @@ target shard, and DROP removes the parcel. TAKE_OVER gives a shard the slots of 
 from raftnet.wire import moves, shards, tokens
 from raftnet.wire.shards import Label, ShardMap
 from raftnet.wire.text.describeresults import describe_token
-from raftnet.wire.text.describevalues import describe_list, describe_name
+from raftnet.wire.text.describevalues import describe_list, describe_name, describe_slots
 
 
 def describe_map(shard_map: ShardMap) -> str:
@@ -31,23 +31,6 @@ def describe_label(label: Label) -> str:
         f"parcel {label.entry} from shard {label.source} to {label.target}, {label.size} "
         f"bytes, slots {describe_slots(label.slots)}"
     )
-
-
-def describe_slots(slots: int) -> str:
-    """Describe a set of slots as ranges, such as `3 7-9`."""
-    runs: list[list[int]] = []  # each run has consecutive slots
-    for slot in shards.slots_in(slots):
-        if runs and runs[-1][-1] == slot - 1:
-            runs[-1].append(slot)
-        else:
-            runs.append([slot])
-    return describe_list(map(_describe_run, runs), len(runs))
-
-
-def _describe_run(consecutive_slots: list[int]) -> str:
-    if len(consecutive_slots) == 1:
-        return str(consecutive_slots[0])
-    return f"{consecutive_slots[0]}-{consecutive_slots[-1]}"
 
 
 def view(payload: bytes) -> str:

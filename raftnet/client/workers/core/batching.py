@@ -23,7 +23,7 @@ from raftnet.client.workers.core.jobs import (
     Settings,
     Shards,
 )
-from raftnet.config import MachineConfig
+from raftnet.limits import MachineConfig
 
 QUICK_S = 0.003  # a job that ran for longer than this never waits
 IDLE_WAIT_S = 0.003  # the longest wait if a worker may be idle meanwhile

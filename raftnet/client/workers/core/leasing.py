@@ -37,7 +37,7 @@ from raftnet.client.workers.core.jobs import (
     by_route,
 )
 from raftnet.client.workers.core.stalls import Stalls
-from raftnet.config import MachineConfig
+from raftnet.limits import MachineConfig
 
 SURPLUS_S = 0.2  # the longest time for which a message without a slot is kept
 _RECHECK_S = 1.0  # how often a burst asks its empty queues again while jobs run
