@@ -20,7 +20,7 @@ _ELLIPSIS = "…"  # replaces arguments that are missing or cut off
 _HEADER = re.compile(
     r"""
     "(?P<name>task|id|argsrepr|kwargsrepr)":
-    (?: "(?P<text>(?:[^"\\]|\\["\\/bfnrt]|\\u[0-9a-fA-F]{4})*+)(?P<quote>")? | [\w.+-]+ )
+    (?: "(?P<text>(?:[^"\\]++|\\["\\/bfnrt]|\\u[0-9a-fA-F]{4})*+)(?P<quote>")? | [\w.+-]+ )
     ,?""",
     re.VERBOSE,
 )
@@ -92,9 +92,11 @@ def _string_headers(data: bytes) -> dict[str, _Header]:
         if match is None:
             return headers
         position = match.end()
-        if match["text"] is None:  # null, a boolean or a number
+        text = match["text"]
+        if text is None:  # null, a boolean or a number
             continue
-        text = parse_json(f'"{match["text"]}"', strict=False)
+        if "\\" in text:
+            text = parse_json(f'"{text}"', strict=False)
         is_cut = match["quote"] is None  # the closing quote is missing
         if is_cut:
             text = _HALF_OF_A_PAIR.sub("", text)  # the cut may have split a surrogate pair

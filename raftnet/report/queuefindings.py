@@ -137,16 +137,18 @@ def counted(count: int, noun: str) -> str:
 
 def shown(data: bytes, length_max: int = _TEXT_MAX) -> str:
     """Return the start of a user's text, with unprintable characters escaped."""
-    characters = []
-    for character in data.decode("utf-8", "backslashreplace"):
-        if character.isprintable():
-            characters.append(character)
-        else:
-            characters.append(ascii(character)[1:-1])  # without the quotes
-    text = "".join(characters)
+    text = data.decode("utf-8", "backslashreplace")
+    if not text.isprintable():
+        text = "".join(map(_printable, text))
     if len(text) > length_max:
         return text[: length_max - 3] + "..."
     return text
+
+
+def _printable(character: str) -> str:
+    if character.isprintable():
+        return character
+    return ascii(character)[1:-1]  # without the quotes
 
 
 def shown_name(name: bytes, length_max: int = _TEXT_MAX) -> str:
