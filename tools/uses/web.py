@@ -52,13 +52,9 @@ def requests(bench: Bench) -> None:
         "HTTP: an Idempotency-Key", 150, lambda: web.post("/queues/lone", BODY, next(keys))
     )
 
-    pages = bench.scaled(20)
-    lines = (BODY + b"\n") * pages * 1000
-    with bench.timed("HTTP: enqueue lines", pages * 1000):
-        web.post("/queues/lines?lines=true", lines)
-    with bench.timed("HTTP: take 1,000", pages * 1000):
-        for _ in range(pages):
-            web.post("/queues/lines/take?count=1000")
+    lines = (BODY + b"\n") * 10_000
+    bench.repeat("HTTP: enqueue 10,000 lines", 2, lambda: web.post("/queues/l?lines=true", lines))
+    bench.repeat("HTTP: take 1,000", 20, lambda: web.post("/queues/l/take?count=1000"))
     puts = [{"put": f"key/{number}", "value": BODY.decode()} for number in range(1000)]
     body = json.dumps(puts).encode()
     bench.repeat("HTTP: a JSON transaction of 1,000 puts", 4, lambda: web.post("/execute", body))
