@@ -8,10 +8,10 @@ be tried one by one.
 """
 
 from raftnet.machine.executor import Executor
-from raftnet.machine.operations.handlers import OK, Result
-from raftnet.wire import commands, queuecommands, queueresults
+from raftnet.machine.operations.handlers import OK
+from raftnet.wire import alikeenqueues, commands, queueresults
 
-_LENGTH_PREFIX_BYTES = 4  # before a command
+_LENGTH_BYTES = 4  # before a command
 _ONE_RESULT_BYTES = len(queueresults.encode_enqueue_with_result([0], [0]))
 
 
@@ -20,31 +20,31 @@ def enqueue(executor: Executor, name: bytes, messages: list[bytes]) -> int | Non
 
     Returns the id of the first message, or None if the commands must be executed one by one.
     """
-    return _perform(executor, name, commands.encode_enqueue(name, messages))
+    payload = _perform(executor, name, commands.encode_enqueue(name, messages)[_LENGTH_BYTES:])
+    if payload is None:
+        return None
+    return commands.decode_enqueue_result(payload)
 
 
-def enqueue_with(executor: Executor, body: bytes, offset: int, count: int) -> list[Result] | None:
+def enqueue_with(executor: Executor, body: bytes, offset: int, count: int) -> list[bytes] | None:
     """Execute the `count` commands at `offset` in a request's body as one enqueue.
 
-    They must be ENQUEUE_WITHs with the same queue and options, and one message each. Returns the
-    result of each command, or None if they must be executed one by one.
+    They must be ENQUEUE_WITHs or SENDs with the same queue and options, and one message each.
+    Returns the payload of each command's result, or None if they must be executed one by one.
     """
-    alike = queuecommands.decode_alike_enqueues(body, offset)
-    if alike is None or len(alike.messages) != count:
-        return None
     if count * _ONE_RESULT_BYTES > executor.result_bytes_max:
         return None
-    first_id = _perform(executor, alike.queue, queuecommands.encode_enqueue_with(*alike))
-    if first_id is None:
+    joined = alikeenqueues.join(body, offset, count)
+    if joined is None:
         return None
-    return [
-        (OK, queueresults.encode_one_added(message_id))
-        for message_id in range(first_id, first_id + count)
-    ]
+    payload = _perform(executor, joined.queue, joined.command)
+    if payload is None:
+        return None
+    return queueresults.split_enqueue_with_result(payload)
 
 
-def _perform(executor: Executor, name: bytes, command: bytes) -> int | None:
-    """Execute the combined enqueue, and return the id of its first message.
+def _perform(executor: Executor, name: bytes, command: bytes) -> bytes | None:
+    """Execute the combined enqueue, and return the payload of its result.
 
     Returns None, with nothing enqueued, if the command could have side effects or is refused.
     """
@@ -54,9 +54,8 @@ def _perform(executor: Executor, name: bytes, command: bytes) -> int | None:
             return None
         if queue.settings is not None and queue.settings.overflow:  # it evicts when it is full
             return None
-    first_id = executor.next_message_id
     executor.begin_request()
-    status, _ = executor.perform(command[_LENGTH_PREFIX_BYTES:])
+    status, payload = executor.perform(command)
     if status != OK:
         return None
-    return first_id
+    return payload

@@ -25,6 +25,7 @@ from raftnet.machine.contents.message import Message
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.executor import Executor
 from raftnet.machine.operations.receives import BURIAL_WORK
+from raftnet.wire import alikeenqueues
 from raftnet.wire.operations import LISTS, ROWS, Cost, Operation, Per, select
 from raftnet.wire.requests import REQUEST, REQUEST_HEAD_BYTES
 
@@ -53,6 +54,7 @@ _PLAIN_SKIPS_PER_WORK = 10  # skipping this many plain messages is one unit of w
 _EXAMINED_PER_MOVED = 10  # REDRIVE examines this many dead letters for each that it may move
 _WORK_OF_FULL_BATCH = 1 << 20  # this much work fills any batch, so counting can stop there
 _REPEATED_BYTES_MIN = 200  # a shorter request is counted quickly, without a search for repeats
+_STREAM_BYTES_MAX = 300 * 1024  # a stream's requests are smaller; this bounds the search
 
 _U32_BYTES = 4  # a 32-bit field: a count, or the length before a command or a message
 _RECEIPT_BYTES = 16
@@ -72,6 +74,7 @@ _OPERATIONS_COSTED_BY_LENGTH = SIMPLE | select(lambda row: row.cost.per is Per.R
 _OPERATIONS_WITH_MESSAGE_COUNT = select(
     lambda row: row.cost.per in (Per.READY, Per.RECEIVED, Per.HELD)
 )
+_ENQUEUES = select(lambda row: row.cost.per is Per.ENQUEUED)
 _READY = Per.READY  # looking a member up in an enum class is slow
 _u32 = Struct(">I").unpack_from
 
@@ -109,12 +112,15 @@ def of_request(body: bytes, executor: Executor, enough: int) -> int:
     size = len(body) - REQUEST_HEAD_BYTES
     repeats = 1  # if all commands cost the same, count only the first, and multiply
     if size >= _REPEATED_BYTES_MIN:
-        repeats = _repeat_count(body)
-    counter.add(body, REQUEST_HEAD_BYTES, REQUEST_HEAD_BYTES + size // repeats)
+        repeats = _repeat_count(body, executor)
+    end = len(body)
+    if repeats > 1:
+        end = REQUEST_HEAD_BYTES + _U32_BYTES + _u32(body, REQUEST_HEAD_BYTES)[0]
+    counter.add(body, REQUEST_HEAD_BYTES, end)
     return counter.work * repeats
 
 
-def _repeat_count(body: bytes) -> int:
+def _repeat_count(body: bytes, executor: Executor) -> int:
     """Return the number of commands in a REQUEST if all cost the same as the first, or else 1.
 
     This spares the caller from counting them one by one, which can take as long as executing them.
@@ -122,10 +128,14 @@ def _repeat_count(body: bytes) -> int:
     start = REQUEST_HEAD_BYTES
     size = len(body) - REQUEST_HEAD_BYTES
     command_bytes = _U32_BYTES + _u32(body, start)[0]
-    if size % command_bytes or command_bytes == _U32_BYTES:
-        return 1  # the commands differ in length, or the first one is empty
-    count = size // command_bytes
+    if not _U32_BYTES < command_bytes < size:
+        return 1  # the first command is empty, or no other follows
     operation = body[start + _U32_BYTES]
+    if operation in _ENQUEUES:
+        return _stream_count(body, executor)
+    if size % command_bytes:
+        return 1  # the commands differ in length
+    count = size // command_bytes
     if operation in _OPERATIONS_WITH_MESSAGE_COUNT:
         # The work of a command such as DEQUEUE depends on its queue and on how many messages it
         # asks for, so the commands must be identical.
@@ -140,6 +150,18 @@ def _repeat_count(body: bytes) -> int:
     if all_alike:
         return count
     return 1
+
+
+def _stream_count(body: bytes, executor: Executor) -> int:
+    """Return `_repeat_count` for a REQUEST that begins with an enqueue. Those of a stream cost the
+    same whatever their lengths, unless they can evict messages, also from a topic's subscribers."""
+    if len(body) > _STREAM_BYTES_MAX:
+        return 1
+    name, count = alikeenqueues.count_alike(body, REQUEST_HEAD_BYTES)
+    queue = executor.queues.by_name.get(name)
+    if queue is not None and (queue.subscribers or (queue.settings and queue.settings.overflow)):
+        return 1
+    return max(count, 1)
 
 
 def of_read(command: bytes, executor: Executor) -> int:

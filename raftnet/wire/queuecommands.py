@@ -25,9 +25,8 @@ receipt is u64 message id, u64 delivery):
 """
 
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from enum import IntEnum
-from typing import NamedTuple
 
 from raftnet.errors import MalformedError
 from raftnet.wire.commands import decode_peek, split_messages
@@ -144,45 +143,6 @@ def take_with_options(command: bytes, offset: int,
     if not split_messages(command, offset, end, count, end, messages):
         raise MalformedError(f"{operation}: the count or the lengths do not fit")
     return priority, delay_ms, ttl_ms, dedup_ids, messages
-
-
-def alike_encoder(empty: bytes) -> Callable[[bytes], bytes]:
-    """Return a function that puts a message into this ENQUEUE_WITH or SEND of one empty message."""
-    head, length = empty[_OPERATION_AT:-_U32.size], len(empty) - _OPERATION_AT
-    pack = struct.Struct(f">I{len(head)}sI").pack
-    return lambda message: pack(length + len(message), head, len(message)) + message
-
-
-class AlikeEnqueues(NamedTuple):
-    """ENQUEUE_WITHs that differ in their one message only; the arguments of one for all."""
-
-    queue: bytes
-    messages: list[bytes]
-    priority: int
-    delay_ms: int
-    ttl_ms: int
-
-
-def decode_alike_enqueues(body: bytes, offset: int) -> AlikeEnqueues | None:
-    """The commands from `offset` to the end, each with its length. None: they are not alike, have
-    deduplication ids, or are malformed."""
-    end, unpack = len(body), _U32.unpack_from
-    try:
-        queue, at = take_name(body, offset + _OPERATION_AT + 1)
-        (priority, delay_ms, ttl_ms, _), _ = take(_WITH, body, at)
-    except MalformedError:
-        return None
-    empty = encode_enqueue_with(queue, [b""], priority, delay_ms, ttl_ms)
-    head, skip = empty[_OPERATION_AT:-_U32.size], len(empty)
-    messages = []
-    while offset + skip <= end and body.startswith(head, offset + _OPERATION_AT):
-        start = offset + skip
-        stop = start + unpack(body, start - _U32.size)[0]
-        if offset + _OPERATION_AT + unpack(body, offset)[0] != stop:
-            return None
-        messages.append(body[start:stop])
-        offset = stop
-    return AlikeEnqueues(queue, messages, priority, delay_ms, ttl_ms) if offset == end else None
 
 
 def encode_lease(queue: bytes, lease_ms: int, count: int = 1, wait_ms: int = 0,

@@ -177,9 +177,21 @@ def encode_enqueue_with_result(ids: list[int], duplicates: list[int]) -> bytes:
     return struct.pack(f">I{len(ids)}Q", len(ids), *ids) + bytes(duplicates)
 
 
-def encode_one_added(message_id: int) -> bytes:
-    """The same, of one message that was added."""
-    return _ONE_ENQUEUED.pack(1, message_id, 0)
+def split_enqueue_with_result(payload: bytes) -> list[bytes]:
+    """Return a result for each message of such a result, as if it had been enqueued alone."""
+    (count,) = _U32.unpack_from(payload)
+    ids = struct.unpack_from(f">{count}Q", payload, _U32.size)
+    return list(map(_ONE_ENQUEUED.pack, [1] * count, ids, payload[-count:]))
+
+
+def decode_single_ids(results: list[tuple[int, bytes]]) -> list[int] | None:
+    """Return the message id in each (status, payload), if all are such results of one message with
+    the status OK. Otherwise return None."""
+    size = _ONE_ENQUEUED.size
+    payloads = [payload for status, payload in results if not status and len(payload) == size]
+    ids = [message_id for count, message_id, flag in _ONE_ENQUEUED.iter_unpack(b"".join(payloads))
+           if count == 1 and flag <= 1]
+    return ids if len(ids) == len(results) else None
 
 
 def decode_enqueue_with_result(payload: bytes) -> list[tuple[int, bool]]:

@@ -39,7 +39,6 @@ _MEMBER_STATUS = struct.Struct(">QBBBQIIIHQQ")
 _U16 = struct.Struct(">H")
 _U32 = struct.Struct(">I")
 _U64 = struct.Struct(">Q")
-_NUMBER_HEAD = _RESULT.pack(1 + _U64.size, 0)       # of a result with the status OK and one u64
 UNKNOWN_AGE = 0xFFFFFFFF
 ROLES = ("follower", "candidate", "leader", "learner", "joining", "founding", "removed")
 
@@ -197,8 +196,14 @@ def encode_reply_results(first_sequence: int, results: list[tuple[int, bytes]]) 
 
 def encode_reply_numbers(first_sequence: int, numbers: range) -> bytes:
     """As `encode_reply_results`, if each result has the status OK and one u64."""
-    return _REPLY.pack(first_sequence, len(numbers), FORM_RESULTS) + _NUMBER_HEAD.join(
-        [b"", *map(_U64.pack, numbers)])
+    return encode_reply_alike(first_sequence, list(map(_U64.pack, numbers)))
+
+
+def encode_reply_alike(first_sequence: int, payloads: list[bytes]) -> bytes:
+    """As `encode_reply_results`, if each result has the status OK and a payload of one length."""
+    before_each = _RESULT.pack(1 + len(payloads[0]), 0)
+    return _REPLY.pack(first_sequence, len(payloads), FORM_RESULTS) + before_each.join(
+        [b"", *payloads])
 
 
 def encode_reply_refused(first_sequence: int, count: int, code: int, text: str) -> bytes:

@@ -8,7 +8,7 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.machine import bulkenqueue
 from raftnet.machine.machine import Machine
 from raftnet.machine.snapshot.state import encode_state
-from raftnet.wire import commands, queuecommands, requests
+from raftnet.wire import alikeenqueues, commands, jobs, queuecommands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.queuecommands import (
@@ -31,7 +31,17 @@ SETTINGS = (
     {Setting.MESSAGES_MAX: 0, Setting.BYTES_MAX: 0},
     {Setting.OVERFLOW: Overflow.DEAD_LETTER},
     {Setting.OVERFLOW: Overflow.REFUSE},
+    {Setting.DEDUP_WINDOW_MS: 0},
+    {Setting.DEDUP_WINDOW_MS: 30},
 )
+DEDUP_IDS = (b"", b"", *[b"id%d" % number for number in range(12)])
+
+
+def encode_one(queue, message, options, tags, dedup_id=b""):
+    """Return a SEND if there are `tags`, which are a group and a keep time, or an ENQUEUE_WITH."""
+    if tags:
+        return jobs.encode_send(jobs.Send(queue, [message], *options, [dedup_id], *tags))
+    return encode_enqueue_with(queue, [message], *options, [dedup_id])
 
 
 class Streams:
@@ -54,7 +64,11 @@ class Streams:
                 for message in messages
             ]
         options = choose((0, 0, 3, 3, 200)), choose((0, 0, 30)), choose((0, 50))
-        pieces = [encode_enqueue_with(queue, [message], *options) for message in messages]
+        tags = choose((None, None, (b"g", 0), (b"hh", 40), (b"", 40)))
+        dedup_ids = choose(((b"",), DEDUP_IDS))
+        pieces = [
+            encode_one(queue, message, options, tags, choose(dedup_ids)) for message in messages
+        ]
         if self.random.random() < 0.2:
             pieces[self.random.randrange(len(pieces))] = choose(
                 (
@@ -62,6 +76,8 @@ class Streams:
                     encode_enqueue_with(queue, [b"m", b"n"], *options),
                     encode_enqueue_with(choose(QUEUES), [b"m"], *options),
                     encode_enqueue_with(queue, [b"m"], 1),
+                    encode_one(queue, b"m", options, (b"x", 0)),
+                    encode_one(queue, b"m", options, (b"", 41)),
                     commands.encode_dequeue(queue),
                 )
             )
@@ -101,16 +117,18 @@ class Streams:
 
 
 def twins(state_version):
-    """A reply has room for seven results, a message for ten bytes."""
+    """A reply has room for seven results, a message for ten bytes, and the state for few keys and
+    deduplication ids."""
     wire = WireConfig(message_bytes_max=10, result_bytes_max=100)
-    one, two = Machine(MachineConfig(), wire), Machine(MachineConfig(), wire)
+    config = MachineConfig(keys_max=25, dedup_ids_max=20)
+    one, two = Machine(config, wire), Machine(config, wire)
     one.state_version = two.state_version = state_version
     return one, two
 
 
 class SameTest(unittest.TestCase):
     def setUp(self):
-        self.tries = []  # to join commands: the first id, or None
+        self.tries = []  # to join commands: the payload of the result, or None
 
     def tell(self, one, two, payload):
         """The second machine performs one command after the other."""
@@ -125,11 +143,12 @@ class SameTest(unittest.TestCase):
         with mock.patch.object(bulkenqueue, "_perform", lambda *arguments: None):
             self.assertEqual(applied, apply(two, payload), payload)
         self.assertEqual(state_of(one), state_of(two), payload)
+        self.assertEqual(one.digest, two.digest, payload)
 
     def test_random_streams(self):
         seeds = runs(4, 40)
         for seed in range(seeds):
-            one, two = twins(2 + seed % 2)
+            one, two = twins((STATE_VERSION, 2, STATE_VERSION - 1, 3)[seed % 4])
             streams = Streams(seed)
             for _ in range(300):
                 self.tell(one, two, streams.payload(one))
@@ -138,12 +157,14 @@ class SameTest(unittest.TestCase):
         self.assertGreater(self.tries.count(None), 15 * seeds)
 
     def test_every_cut_and_every_byte_of_a_request(self):
-        body = requests.encode_request(
-            requests.NO_SESSION,
-            1,
-            0,
-            [encode_enqueue_with(b"q", [message], 1) for message in (b"ab", b"", b"c")],
-        )
+        for tags in (None, (b"g", 40)):
+            self.tries.clear()
+            lines = (b"ab", b""), (b"", b"id"), (b"c", b"")
+            self.damage([encode_one(b"q", line, (1, 0, 0), tags, dedup) for line, dedup in lines])
+            self.assertTrue(any(self.tries))
+
+    def damage(self, pieces):
+        body = requests.encode_request(requests.NO_SESSION, 1, 0, pieces)
         bodies = [(body + bytes(50))[:size] for size in range(len(body) + 50)]
         bodies += [
             body[:at] + bytes(((body[at] + step) % 256,)) + body[at + 1 :]
@@ -152,7 +173,6 @@ class SameTest(unittest.TestCase):
         ]
         for each in bodies:
             self.tell(*twins(STATE_VERSION), commands.encode_batch(1, [each]))
-        self.assertIn(1, self.tries)
 
 
 class JoinedTest(MachineCase):
@@ -163,14 +183,25 @@ class JoinedTest(MachineCase):
             return self.ask(requests.NO_SESSION, 1, *pieces), perform.call_count
 
     def test_lines_with_options_are_one_command(self):
-        encode = queuecommands.alike_encoder(
-            queuecommands.encode_enqueue_with(b"q", [b""], 2, 0, 1_000)
-        )
+        encode = alikeenqueues.encoder(queuecommands.encode_enqueue_with(b"q", [b""], 2, 0, 1_000))
         reply, count = self.performed([encode(b"x" * size) for size in range(100)])
         self.assertEqual(count, 1)
         self.assertEqual(
             [decode_enqueue_with_result(payload) for _, payload in reply.results],
             [[(number, False)] for number in range(1, 101)],
+        )
+
+    def test_jobs_of_a_group_with_deduplication_ids_are_one_command(self):
+        reply, count = self.performed(
+            [
+                encode_one(b"q", b"x", (0, 0, 0), (b"g", 1_000), dedup_id)
+                for dedup_id in (b"a", b"", b"a", b"bb")
+            ]
+        )
+        self.assertEqual(count, 1)
+        self.assertEqual(
+            [decode_enqueue_with_result(payload) for _, payload in reply.results],
+            [[(1, False)], [(2, False)], [(1, True)], [(3, False)]],
         )
 
     def test_lines_into_a_queue_with_settings_are_one_command(self):
@@ -196,10 +227,14 @@ class JoinedTest(MachineCase):
 class EncoderTest(unittest.TestCase):
     def test_the_same_bytes(self):
         for queue in (b"q", b"n" * 255):
-            encode = queuecommands.alike_encoder(
+            encode = alikeenqueues.encoder(
                 queuecommands.encode_enqueue_with(queue, [b""], 9, 2**40, 7)
             )
             for message in (b"", b"\0", bytes(70_000)):
                 self.assertEqual(
                     encode(message), encode_enqueue_with(queue, [message], 9, 2**40, 7)
+                )
+                self.assertEqual(
+                    encode(message, b"i" * 255),
+                    encode_enqueue_with(queue, [message], 9, 2**40, 7, [b"i" * 255]),
                 )

@@ -328,6 +328,19 @@ class TestCount(WorkCase):
             self.assertEqual(self.count(*pieces), 500 * self.count(pieces[0]))
             self.assertLess(count_bytecodes(functools.partial(self.count, *pieces)), 1_000)
 
+    def test_a_stream_counts_the_sum_of_its_commands(self) -> None:
+        for name in (b"q", b"new", b"ttl", b"full"):
+            pieces = [
+                queuecommands.encode_enqueue_with(name, [b"m" * size], 1) for size in range(200)
+            ]
+            self.assertEqual(self.count(*pieces), sum(map(self.count, pieces)), name)
+            pieces.append(queuecommands.encode_enqueue_with(name, [b"m"] * 100, 1))
+            self.assertEqual(self.count(*pieces), sum(map(self.count, pieces)), name)
+
+    def test_a_stream_is_counted_at_once(self) -> None:
+        pieces = [queuecommands.encode_enqueue_with(b"q", [b"m"], 1)] * 200
+        self.assertLess(count_bytecodes(functools.partial(self.count, *pieces)), 1_000)
+
     def test_one_that_only_seems_like_the_others_is_counted(self) -> None:
         for usual, other in (
             (commands.encode_dequeue(b"q", 1), commands.encode_dequeue(b"q", 3_000)),

@@ -80,6 +80,10 @@ class AsyncQueue:
     async def enqueue_many(
         self,
         messages: Messages | None = None,
+        priority: int = 0,
+        delay_s: Delay = 0.0,
+        ttl_s: Time = 0.0,
+        dedup: Iterable[Tag] | None = None,
         *,
         json: object = ...,
         group: Tag | None = None,
@@ -89,9 +93,12 @@ class AsyncQueue:
 
         The requests are pipelined, but not atomic. If a message is refused, this raises
         RefusedError, and other messages may already be in the queue. `json` is an iterable of JSON
-        values, to use instead of `messages`. `group` and `keep_s` are as for `enqueue`.
+        values, to use instead of `messages`. The options are those of `enqueue_batch`, but `dedup`
+        may be any plain iterable.
         """
-        stream = self.enqueue_stream(messages, json=json, group=group, keep_s=keep_s)
+        stream = self.enqueue_stream(
+            messages, priority, delay_s, ttl_s, json=json, group=group, keep_s=keep_s, dedup=dedup
+        )
         return [result async for result in stream if not isinstance(result, RefusedError)]
 
     def enqueue_stream(
@@ -105,6 +112,7 @@ class AsyncQueue:
         json: object = ...,
         group: Tag | None = None,
         keep_s: Time = 0.0,
+        dedup: Iterable[Tag] | None = None,
     ) -> AsyncIterator[int | RefusedError]:
         """Like `enqueue_many`, but return an asynchronous iterator that yields the id of each
         message in order. Messages are sent only while it is iterated.
@@ -112,15 +120,19 @@ class AsyncQueue:
         A None among the messages flushes the stream: it sends the buffered messages, and yields all
         their ids. By default, the first refused message raises RefusedError, and later messages may
         already be in the queue. With `refusals=True`, that error is yielded in place of the id. The
-        other options are as for `enqueue`.
+        other options are as for `enqueue_many`.
         """
+        source: MessagesAndNone
         if messages is None and isinstance(json, AsyncIterable):
-            messages = (payloads.json_data(None, value) async for value in json)
-        elif not isinstance(messages, AsyncIterable) or json is not ...:
-            messages = payloads.messages_or_json(messages, json)
-        encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s, group, keep_s)
+            source = (payloads.json_data(None, value) async for value in json)
+        elif isinstance(messages, AsyncIterable) and json is ...:
+            source = messages
+        else:
+            source = payloads.messages_or_json(messages, json)
+        encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s, group, keep_s, dedup)
+        enqueues.check_dedup_count(dedup, messages, json)
         stream = AsyncStream(self._client, self._name, encode, flag(refusals, "refusals"))
-        return stream.ids(messages)
+        return stream.ids(source)
 
     # --- dequeueing
 

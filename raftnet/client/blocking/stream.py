@@ -240,7 +240,8 @@ def reply_ids(reply: Reply, refusals: bool) -> Iterable[int | RefusedError]:
     place if `refusals` is set; otherwise the first such error is raised."""
     if reply.first_message_id is not None:  # the short form of a reply: the ids are consecutive
         return range(reply.first_message_id, reply.first_message_id + reply.count)
-    return _result_ids(reply.results or [], refusals)
+    results = reply.results or []
+    return queueresults.decode_single_ids(results) or _result_ids(results, refusals)
 
 
 def _result_ids(results: list[tuple[int, bytes]], refusals: bool) -> Iterator[int | RefusedError]:

@@ -10,7 +10,7 @@ from raftnet.client.values.checks import (U64_MAX, bounded_count, bounded_millis
 from raftnet.client.values.messages import (Enqueued, KeyItem, Message, Purged, QueueSize,
                                             read_id_outcomes, read_ids, read_messages)
 from raftnet.client.values.newdelays import new_delay
-from raftnet.client.values.options import tag_text
+from raftnet.client.values.options import Tag, tag_text
 from raftnet.client.values.payloads import json_data, json_list
 from raftnet.client.values.receipts import Receipts, parse_receipt, parse_receipts, read_leased
 from raftnet.client.values.results import as_json, check_size
@@ -169,7 +169,12 @@ def check_dedup_ids(dedup: Sequence | None, count: int) -> list[bytes] | None:
         return None
     if not isinstance(dedup, (list, tuple, range)) or len(dedup) != count:
         raise MalformedError('"dedup" must be a list with one id per message ("" for no id)')
-    return [short_text(tag_text(one, "dedup"), "dedup") for one in dedup]
+    return list(map(check_dedup_id, dedup))
+
+
+def check_dedup_id(tag: Tag) -> bytes:
+    """Return a deduplication id as bytes. Raises MalformedError."""
+    return short_text(tag_text(tag, "dedup"), "dedup")
 
 
 def read_enqueued(count: int, _: int, result: bytes) -> Enqueued:

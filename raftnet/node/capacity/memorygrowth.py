@@ -20,9 +20,8 @@ A *parcel* is the data that a PACK command collects for a move to another shard.
 
 from collections.abc import Callable
 from contextlib import suppress
-from itertools import repeat
 from operator import itemgetter
-from struct import Struct, iter_unpack
+from struct import Struct
 from struct import error as StructError
 
 from raftnet.errors import MalformedError
@@ -43,6 +42,7 @@ from raftnet.machine.contents.queue import Queue
 from raftnet.machine.executor import Executor
 from raftnet.machine.paging.page import SHARED_BYTES_MIN
 from raftnet.wire import (
+    alikeenqueues,
     commands,
     jobs,
     kvcommands,
@@ -226,25 +226,8 @@ class Growth:
         first_command = request[start : REQUEST_HEAD_BYTES + first_size]
         head_fields = _decode_head(first_command)
         head_size = head_fields[-1]  # the last field is the size of the encoded head
-
-        # The quick case: all commands have the size of the first, and begin with the same length
-        # field and head. The struct format reads that prefix of each command, and skips the rest.
-        command_count = total_size // first_size
-        prefix_size = _LENGTH_BYTES + head_size
-        is_uniform = False
-        if total_size % first_size == 0:
-            layout = f"{prefix_size}s{first_size - prefix_size}x"
-            distinct_prefixes = {*iter_unpack(layout, request[REQUEST_HEAD_BYTES:])}
-            is_uniform = len(distinct_prefixes) <= 1
-        if not is_uniform:  # find each command, and compare its head with that of the first
-            ends = commands.ends_of(request, REQUEST_HEAD_BYTES)
-            starts = [start] + [end + _LENGTH_BYTES for end in ends[:-1]]
-            first_head = first_command[:head_size]
-            # This calls `request.startswith(first_head, offset)` for each offset in `starts`.
-            if not all(map(request.startswith, repeat(first_head), starts)):
-                return False
-            command_count = len(starts)
-
+        head = first_command[:head_size]
+        command_count = alikeenqueues.count_starting_with(request, REQUEST_HEAD_BYTES, head)
         if command_count <= 1:
             return False
         self._enqueue_alike(head_fields, command_count, total_size - _LENGTH_BYTES * command_count)

@@ -61,9 +61,11 @@ class MemoryQueue(Queue):
         json: object = ...,
         group: Tag | None = None,
         keep_s: Time = 0.0,
+        dedup: Iterable[Tag] | None = None,
     ) -> Iterator[int | RefusedError]:
         stream = messages_or_json(messages, json)
-        encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s, group, keep_s)
+        encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s, group, keep_s, dedup)
+        enqueues.check_dedup_count(dedup, messages, json)
         return self._ids(stream, encode, flag(refusals, "refusals"))
 
     def _ids(
