@@ -4,9 +4,11 @@ Each access asks the cluster and is linearizable. Iteration reads page by page, 
 may show different moments.
 """
 
-from collections.abc import ItemsView, Iterator, MutableMapping, ValuesView
+from collections.abc import ItemsView, Iterable, Iterator, MutableMapping, ValuesView
+from itertools import chain
 from typing import Any
 
+from raftnet.client import keybatches
 from raftnet.client.values.checks import message_data
 from raftnet.errors import StateRefusedError
 
@@ -16,6 +18,16 @@ _NO_DEFAULT: Any = object()
 
 def _text(data: bytes) -> str:
     return data.decode("utf-8", "surrogateescape")
+
+
+def _pairs_of(source: Any) -> Iterable[tuple[Any, Any]]:
+    """Return the (key, value) pairs that `dict.update` would take from its argument."""
+    if isinstance(source, KeyMapping):
+        return source.pairs()  # reads many keys per request
+    if hasattr(source, "keys"):
+        keys = source.keys()
+        return ((key, source[key]) for key in keys)
+    return source
 
 
 class KeyMapping(MutableMapping[str, str]):
@@ -90,10 +102,15 @@ class KeyMapping(MutableMapping[str, str]):
             return default
         return _text(default)
 
+    def update(self, other: Any = (), /, **more: Any) -> None:
+        """Set keys like `dict.update`, with up to 1,000 in each request. This is not atomic. It
+        stops at the first key that is invalid or refused. Without shards, exactly the keys before
+        that one are then set."""
+        keybatches.put_all(self._client, chain(_pairs_of(other), more.items()))
+
     def clear(self) -> None:
-        """Delete all keys of the cluster, with one request for each. This is not atomic."""
-        for key, _, _ in self._client.kv_list():
-            self._client.kv_delete(key)
+        """Delete all keys of the cluster, with up to 1,000 in each request. This is not atomic."""
+        keybatches.delete_all(self._client, (key for key, _, _ in self._client.kv_list()))
 
     def __repr__(self) -> str:
         return f"<keys of {', '.join(self._client.servers)}>"

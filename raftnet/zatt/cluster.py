@@ -9,13 +9,14 @@ These functions are thread-safe.
 import atexit
 import contextlib
 import errno
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.client import Client
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import Endpoint, endpoint_of
+from raftnet.client.keybatches import batches
 from raftnet.errors import (
     ErrorCode,
     MalformedError,
@@ -31,8 +32,6 @@ from raftnet.zatt.diagnostic import Diagnostic, Node, describe, members_of
 
 _CONNECT_S = 1.0  # the time that a node has to answer at first, on a usual network
 _CONNECT_S_MAX = 10.0  # that time on a slow network
-_BATCH_KEYS = 1_000  # the most keys in one request
-_BATCH_BYTES = 1 << 20  # the maximum size of a request, unless a single value is larger
 _ADD = "add"
 _DELETE = "delete"
 # Why a node cannot be added with its current data directory.
@@ -196,33 +195,18 @@ def put_all(client: Client, entries: Mapping[bytes, bytes], only_new: bool = Fal
 
     With `only_new`, raise StateRefusedError at the first batch that has an existing key.
     """
-    for names in _batches(entries):
-        puts = [{"put": name, "value": entries[name]} for name in names]
+    for batch in batches(entries.items()):
+        puts = [{"put": name, "value": data} for name, data in batch]
         conditions = None
         if only_new:
-            conditions = [{"kv": name, "absent": True} for name in names]
+            conditions = [{"kv": name, "absent": True} for name, _ in batch]
         client.execute(puts, conditions)
 
 
 def delete_all(client: Client, names: list[bytes]) -> None:
     """Delete the keys in batches."""
-    for batch in _batches(dict.fromkeys(names, b"")):
-        client.execute([{"delete": name} for name in batch])
-
-
-def _batches(entries: Mapping[bytes, bytes]) -> Iterator[list[bytes]]:
-    """Yield the names of the entries in lists that each fit into one request."""
-    batch: list[bytes] = []
-    size = 0
-    for name, data in entries.items():
-        if batch and (len(batch) == _BATCH_KEYS or size + len(data) > _BATCH_BYTES):
-            yield batch
-            batch = []
-            size = 0
-        batch.append(name)
-        size += len(data) + 2 * len(name)  # the name may also be in a condition of the request
-    if batch:
-        yield batch
+    for batch in batches((name, None) for name in names):
+        client.execute([{"delete": name} for name, _ in batch])
 
 
 # --- the members
