@@ -9,6 +9,7 @@ from itertools import chain
 from typing import Any
 
 from raftnet.client import keybatches
+from raftnet.client.values.arguments import several, wrong_type
 from raftnet.client.values.checks import message_data
 from raftnet.errors import StateRefusedError
 
@@ -27,7 +28,15 @@ def _pairs_of(source: Any) -> Iterable[tuple[Any, Any]]:
     if hasattr(source, "keys"):
         keys = source.keys()
         return ((key, source[key]) for key in keys)
-    return source
+    return map(_checked_pair, several(source, "pairs"))
+
+
+def _checked_pair(item: Any) -> tuple[Any, Any]:
+    try:
+        key, value = item
+    except TypeError, ValueError:
+        raise wrong_type("each item of pairs", "a key and its value", item) from None
+    return key, value
 
 
 class KeyMapping(MutableMapping[str, str]):
@@ -102,11 +111,11 @@ class KeyMapping(MutableMapping[str, str]):
             return default
         return _text(default)
 
-    def update(self, other: Any = (), /, **more: Any) -> None:
+    def update(self, pairs: Any = (), /, **kwargs: Any) -> None:
         """Set keys like `dict.update`, with up to 1,000 in each request. This is not atomic. It
         stops at the first key that is invalid or refused. Without shards, exactly the keys before
         that one are then set."""
-        keybatches.put_all(self._client, chain(_pairs_of(other), more.items()))
+        keybatches.put_all(self._client, chain(_pairs_of(pairs), kwargs.items()))
 
     def clear(self) -> None:
         """Delete all keys of the cluster, with up to 1,000 in each request. This is not atomic."""

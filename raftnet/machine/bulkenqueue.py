@@ -10,7 +10,11 @@ be tried one by one.
 from raftnet.machine.executor import Executor
 from raftnet.machine.operations.handlers import OK
 from raftnet.wire import alikeenqueues, commands, queueresults
+from raftnet.wire.operations import Memory, Operation, select
 
+_ENQUEUES = select(lambda row: row.memory is Memory.ADDS)
+# The first byte of each command that `enqueue_with` takes.
+WITH_OPTIONS = tuple(bytes((number,)) for number in _ENQUEUES - {Operation.ENQUEUE})
 _LENGTH_BYTES = 4  # before a command
 _ONE_RESULT_BYTES = len(queueresults.encode_enqueue_with_result([0], [0]))
 

@@ -65,7 +65,6 @@ _ACK = int(Operation.ACK)
 _ONE_ACK = Struct(">BIQQ")                  # operation, number of receipts, message id, delivery
 _ONE_DONE = [(OK, queueresults.encode_outcomes_result(b"\0"))]
 _ENQUEUE_BYTE = bytes((Operation.ENQUEUE,))
-_ENQUEUES_WITH_OPTIONS = (bytes((Operation.ENQUEUE_WITH,)), bytes((Operation.SEND,)))
 _PUT_BYTE = bytes((Operation.KV_PUT,))
 _REQUEST_WORK = 100                         # of any, beside its commands
 _SIMPLE_WORK = 350                          # of a single simple command, all in all
@@ -519,7 +518,7 @@ class Machine(MachineState):
                 first_id = bulkenqueue.enqueue(executor, *runs[0][0])
             if first_id is not None:
                 return requests.encode_reply_enqueued(first, count, first_id), False, None
-        elif count > 1 and body.startswith(_ENQUEUES_WITH_OPTIONS, _COMMAND_FROM):
+        elif count > 1 and body.startswith(bulkenqueue.WITH_OPTIONS, _COMMAND_FROM):
             added = bulkenqueue.enqueue_with(executor, body, REQUEST_HEAD_BYTES, count)
             if added is not None:
                 return requests.encode_reply_alike(first, added), False, None

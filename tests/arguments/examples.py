@@ -77,10 +77,12 @@ _ROWS = {
     "messages": (["some text"], texts),
     "queues": (["mail"], text_or_texts),
     "group dedup unique": ("order-17", tag),
-    "enqueue_batch.dedup enqueue_command.dedup Transaction.dedup": (["order-17"], listed),
+    "enqueue_batch.dedup enqueue_command.dedup enqueue_many.dedup enqueue_stream.dedup "
+    "Transaction.dedup": (["order-17"], listed),
     "json result send.value asend.value report.value pop.default": ({"to": "ada"}, anything),
     "enqueue_batch.json enqueue_command.json enqueue_many.json enqueue_stream.json "
     "Transaction.enqueue.json": ([{"to": "ada"}], listed),
+    "update.pairs": ([("colour", "blue")], listed),
     "setdefault.default": ("some text", text),
     "Reject.reason Retry.reason": ("some text", anything),
     "shard_of.subject": ("mail", lambda value: value if type(value) is str else count(value)),

@@ -15,6 +15,7 @@ from tests.arguments.scene import open_scene
 ALSO_NAMED = {
     "addresses": "members",
     "history_size": "history's size",
+    "KeyMapping.update.pairs": "value",
     "Transaction.enqueue.json": "messages",
 }
 

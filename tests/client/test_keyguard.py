@@ -172,6 +172,16 @@ class WithTokens(unittest.TestCase):
         cls.web = cls.enterClassContext(Secured(1))
         cls.web.root.queue("shop").enqueue("m")
 
+    def test_update_and_clear_stay_within_a_prefix(self):
+        with Client(self.web.root.create_token("bulk", prefix="bulk/"), WAIT_S) as client:
+            self.web.root.kv["not bulk"] = "kept"
+            with self.assertRaisesRegex(RefusedError, "other.* is outside the token's prefix"):
+                client.kv.update(dict.fromkeys(["bulk/a", "bulk/b", "other", "bulk/c"], ""))
+            self.assertEqual(list(client.kv), ["bulk/a", "bulk/b"])
+            client.kv.clear()
+            self.assertEqual(list(client.kv), [])
+            self.assertEqual(self.web.root.kv.pop("not bulk"), "kept")
+
     def test_a_token_that_may_not_read_the_queue_can_write(self):
         with Client(self.web.root.create_token("users", prefix="users/"), WAIT_S) as client:
             client.kv["users/events/12"] = "mine"

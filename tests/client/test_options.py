@@ -165,6 +165,36 @@ class OptionsTest(unittest.TestCase):
                     self.assertEqual(call(again, DUE.astimezone(UTC)), result)
         self.assertEqual((self.delays_s(), self.queue.size().messages), ([300] * 14, 0))
 
+    # --- the options of enqueue_many
+
+    def test_many_messages_take_the_options_of_a_batch(self):
+        def listed(name):
+            now_ms, page = self.client.queue(name).inspect(9, state="delayed")
+            return [(m.message, m.priority, m.due_ms - now_ms, m.expires_ms - now_ms) for m in page]
+
+        arguments = ["a", "b", "c"], 3, 60, 30, ["x", "", "x"]
+        self.assertEqual(self.client.queue("many").enqueue_many(*arguments), [1, 2, 1])
+        self.assertEqual(self.client.queue("batch").enqueue_batch(*arguments), [3, 4, 3])
+        self.assertEqual(listed("many"), [(b"a", 3, 60_000, 90_000), (b"b", 3, 60_000, 90_000)])
+        self.assertEqual(listed("many"), listed("batch"))
+
+    def test_deduplication_ids_may_be_endless_and_span_requests(self):
+        ids = self.queue.enqueue_many(json=range(500), dedup=itertools.cycle(range(300)))
+        self.assertEqual(ids, [*range(1, 301), *range(1, 201)])
+
+    def test_each_message_needs_a_deduplication_id(self):
+        many = self.queue.enqueue_many
+        with self.assertRaisesRegex(MalformedError, "dedup has 1 ids for 2 messages"):
+            many(["a", "b"], dedup=["x"])
+        with self.assertRaisesRegex(MalformedError, "dedup has 3 ids for 2 messages"):
+            many(json=[1, 2], dedup=range(3))
+        for wrong in ("xy", {"x", "y"}):
+            with self.assertRaisesRegex(MalformedError, "dedup must be a list"):
+                many(["a", "b"], dedup=wrong)
+        self.assertFalse(self.queue.size())
+        with self.assertRaisesRegex(MalformedError, "fewer ids than there are messages"):
+            many(iter(["a", "b"]), dedup=["x"])
+
     # --- JSON in bulk
 
     def test_the_advised_json_works(self):

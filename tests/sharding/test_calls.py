@@ -7,6 +7,7 @@ import shlex
 import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 from raftnet.client import AsyncClient, Client, Outcome, RefusedError
 from raftnet.errors import ErrorCode
@@ -63,6 +64,18 @@ class AcrossAMoveTest(StoreCase):
             ],
             list(zip(ids, range(6_000), strict=True)),
         )
+
+    def test_many_keys_with_no_map_and_with_an_old_one(self):
+        keys = {f"bulk{number}": str(number) for number in range(300)}
+        self.client.kv.update(keys)
+        self.move("bulk7")
+        with mock.patch.object(self.client, "execute", wraps=self.client.execute) as execute:
+            self.client.kv.update(keys, bulk7="moved")
+        self.assertLess(execute.call_count, 15)
+        found = {key.decode(): value.decode() for key, _, value in self.operator.kv_list("bulk")}
+        self.assertEqual(found, keys | {"bulk7": "moved"})
+        self.new_client(2).kv.clear()
+        self.assertEqual(list(self.operator.kv_list("bulk")), [])
 
     def test_asyncio(self):
         async def run():
