@@ -105,6 +105,10 @@ AT_EACH_IMPORT = """
 import os, signal, sys, threading, time
 from importlib.machinery import SourceFileLoader
 
+def interrupt_once(signals=[signal.SIGINT]):
+    if signals:
+        os.kill(os.getpid(), signals.pop())
+
 def exec_module(loader, module, execute=SourceFileLoader.exec_module):
     name = module.__name__
     {}
@@ -194,11 +198,17 @@ class Processes(CommandLineCase):
             "raftnet.cli.terminal.results": "--resume",  # the message has been enqueued
         }.items():
             with self.subTest(module):
-                hook = f"if name == {module!r}: os.kill(os.getpid(), signal.SIGINT)"
+                hook = f"if name == {module!r}: interrupt_once()"
                 done = self.run_line("enqueue x", AT_EACH_IMPORT.format(hook))
                 self.assertEqual((done.returncode, done.stdout), (130, ""))
                 self.assertNotIn("Traceback", done.stderr)
                 self.assertIn(advice, done.stderr)
+
+    def test_ctrl_c_during_an_import_does_not_print_a_message_twice(self):
+        self.assertEqual(self.run_words("enqueue", "x")[0], 0)
+        hook = "if name == 'raftnet.client.core.resume': interrupt_once()"
+        done = self.run_line("dequeue", AT_EACH_IMPORT.format(hook))
+        self.assertEqual((done.returncode, done.stdout), (130, "x\n"))
 
     def test_threads_wait_for_a_module_that_another_thread_is_loading(self):
         hook = "if threading.current_thread().daemon: time.sleep(0.01)"

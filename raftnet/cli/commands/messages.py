@@ -195,11 +195,12 @@ def tell_taken(client: Client, pieces: Iterator[list], arguments: argparse.Names
     told, asked_with = 0, ""
     try:
         for messages in pieces:
+            token = client.resume_token     # before printing: it may load a module, which is slow
             if output.as_json:
                 listed.add([as_object(message) for message in messages])
             else:
                 output.write(body_lines(map(as_line, messages)))
-            output.printed_token = client.resume_token
+            output.printed_token = token
             told += len(messages)
             asked_with = output.resumed_with
             if arguments.count is not None:

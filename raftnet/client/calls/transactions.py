@@ -16,11 +16,11 @@ from raftnet.client.values.receipts import Receipts, parse_receipt, parse_receip
 from raftnet.client.values.results import as_json, check_size
 from raftnet.client.values.settings import normalized, setting_values
 from raftnet.client.values.statuses import check_status
-from raftnet.config import MachineConfig
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.input.dicts import DICTS
 from raftnet.input.jsonquoting import field_names, shown_json
 from raftnet.input.quoting import shown
+from raftnet.limits import MachineConfig
 from raftnet.wire import (commands, jobs, kvcommands, messagecommands, queuecommands, queueresults,
                           transactions)
 from raftnet.wire.commands import Status
