@@ -4,8 +4,8 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from raftnet.client.values.checks import key_name, message_data
-from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, RefusedError
+from raftnet.limits import MachineConfig, WireConfig
 
 Write = tuple[bytes, bytes | None]  # a key and its new value; None deletes the key
 

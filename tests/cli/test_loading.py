@@ -32,6 +32,11 @@ try:
 except ZeroDivisionError as error:
     print(ending_after(error, with_place=True).reason)
 """
+LIBRARY = """
+import sys
+from raftnet import App, Client
+print("raftnet.config" in sys.modules, getattr(sys, "get_lazy_imports", lambda: "normal")())
+"""
 SLOW_MODULES = {
     "asyncio",
     "concurrent",
@@ -103,6 +108,10 @@ class TestLoading(unittest.TestCase):
         self.assertEqual(
             done.stdout, "ZeroDivisionError: division by zero (<string>:7)\n", done.stderr
         )
+
+    def test_the_library_loads_no_settings_of_nodes_and_defers_nothing(self):
+        done = run_python(LIBRARY)
+        self.assertEqual(done.stdout, "False normal\n", done.stderr)
 
     def test_the_collector_runs_again_after_a_failed_import(self):
         self.addCleanup(gc.enable if gc.isenabled() else gc.disable)

@@ -315,6 +315,10 @@ def _by_id(encode, done: str, queue, ids) -> tuple[bytes, Reader]:
     return encode(queue_name(queue), found), partial(read_id_outcomes, found, done)
 
 
+def _cancel(queue, ids) -> tuple[bytes, Reader]:
+    return _by_id(messagecommands.encode_cancel_messages, "cancelled", queue, ids)
+
+
 def _promote(queue, ids, delay=0) -> tuple[bytes, Reader]:
     encode = partial(messagecommands.encode_promote, delay=new_delay(delay))
     return _by_id(encode, "promoted", queue, ids)
@@ -338,7 +342,7 @@ _VERBS = {
     "size": (_size, (), ()),
     "purge": (_purge, ("limit", "leased"), ()),
     "configure": (_configure, (), ("settings",)),
-    "cancel": (partial(_by_id, messagecommands.encode_cancel_messages, "cancelled"), (), ("ids",)),
+    "cancel": (_cancel, (), ("ids",)),
     "promote": (_promote, ("delay",), ("ids",)),
 }
 
