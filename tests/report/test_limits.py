@@ -60,6 +60,7 @@ class LimitsTest(unittest.TestCase):
             "dedup_ids_max",
             "keys_max",
             "watches_max",
+            "lock_waiters_max",
             "waiting_bytes_max",
             "reads_waiting_max",
             "connections_max",

@@ -12,6 +12,7 @@ from raftnet.node.auth.connectionrights import ConnectionRights
 from raftnet.node.capacity.memory import Memory
 from raftnet.node.ports import AskServer
 from raftnet.node.serving.gateway import Gateway
+from raftnet.node.serving.locklines import LockLines
 from raftnet.node.serving.reads import Reads
 from raftnet.node.serving.watches import Watches
 from raftnet.node.state import NodeState
@@ -44,6 +45,7 @@ class Figures:
         state: NodeState,
         gateway: Gateway,
         watches: Watches,
+        lock_lines: LockLines,
         reads: Reads,
         memory: Memory,
         access: ConnectionRights,
@@ -52,6 +54,7 @@ class Figures:
         self._state = state
         self._gateway = gateway
         self._watches = watches
+        self._lock_lines = lock_lines
         self._reads = reads
         self._memory = memory
         self._access = access
@@ -222,6 +225,7 @@ class Figures:
             Limit("schedules_max", len(executor.schedules.by_key), shared.schedules_max),
             Limit("tokens_max", len(executor.tokens.by_name), TOKENS_MAX),
             Limit("watches_max", self._watches.count, own.watches_max),
+            Limit("lock_waiters_max", self._lock_lines.count, own.lock_waiters_max),
             Limit("waiting_bytes_max", gateway.waiting_bytes, own.waiting_bytes_max),
             Limit("reads_waiting_max", self._reads.waiting, own.reads_waiting_max),
         ]

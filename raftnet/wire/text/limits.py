@@ -97,6 +97,11 @@ _WORDS = {
         "new watches are refused",
         "watch a prefix instead of many keys, or watch on other nodes with --local",
     ),
+    "lock_waiters_max": _Words(
+        "places for lock waiters",
+        "new waiters must retry",
+        "pass wait_s to `lock`, or put the work into a queue instead",
+    ),
     "connections_max": _Words(
         "connection slots",
         "new clients must wait",

@@ -255,6 +255,7 @@ class LimitsTest(StatisticsCase):
                     "dedup_ids_max",
                     "keys_max",
                     "watches_max",
+                    "lock_waiters_max",
                     "waiting_bytes_max",
                     "reads_waiting_max",
                     "subscriptions_max",
