@@ -25,6 +25,8 @@ if LAST_RELEASE is VERSION_0_4_0:
         ("1 MB: enqueue and dequeue", "nodes_cpu_s"): 0.8,
         # It takes three requests instead of one, so that a cancellation loses no message.
         ("asyncio: a waiting dequeue and its enqueue", "wall_s"): 3,
+        # It formats the call of each message. The release finds no call at all.
+        ("search: a call without a rare word", "wall_s"): 5,
     }
 FIGURES = {"wall_s": "time", "nodes_cpu_s": "the nodes' CPU time"}
 # A row, another row of this checkout, and the largest ratio of their times.

@@ -10,8 +10,8 @@ from tools.uses.stopwatch import WAIT_S
 _SEARCHES = {
     "search: a word": "absent",
     "search: a word that is not ASCII": "müller",
-    "search: a call": "resize(0, width=81)",
-    "search: common words in another order": "width=shop",
+    "search: a call with a rare word": "resize(0, height=80)",
+    "search: a call without a rare word": "resize(0, width=80)",
 }
 _WORKER = "-A", "widecelery", "worker", "--pool=solo", "--without-mingle", "--without-gossip"
 
