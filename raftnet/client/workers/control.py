@@ -34,6 +34,8 @@ class Control:
     pool_wakes_parents = False
     # Whether this job is such a child, and leaves its acknowledgement to the pool.
     is_child = False
+    # A task's result as JSON, once its Run has checked the size. The worker sends these bytes.
+    result_json = b""
     # The number of earlier attempts that count for neither retries nor backoff, such as those
     # before a workflow's last stored step.
     forgiven = 0

@@ -9,7 +9,7 @@ their own, time out as usual.
 import contextlib
 import contextvars
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from raftnet.client.base import ClientBase
@@ -46,16 +46,14 @@ def _should_stop(message: LeasedMessage) -> bool:
     return message.cancelled
 
 
-@contextlib.contextmanager
 def retrying_until(
     message: LeasedMessage, gives_up: Callable[[LeasedMessage], bool]
-) -> Iterator[None]:
+) -> contextlib.AbstractContextManager[object]:
     """Inside the block, retry requests until `gives_up(message)` is true.
 
     This lets a job that was told to stop still store the work that it has already done.
     """
-    with _sender.set(_Sender(message, gives_up)):
-        yield
+    return _sender.set(_Sender(message, gives_up))
 
 
 class Retries:

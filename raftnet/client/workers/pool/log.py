@@ -133,12 +133,9 @@ class PoolLog:
             self._dropped += 1
             return
         self._report_dropped()
-        extra = None
+        record = self._logger.makeRecord(NAME, level, __file__, 0, _indented(text, trace), (), None)
         if job_fields:
-            extra = {"job": job_fields, "plain_text": text, "traceback": trace}
-        record = self._logger.makeRecord(
-            NAME, level, __file__, 0, _indented(text, trace), (), None, extra=extra
-        )
+            vars(record).update(job=job_fields, plain_text=text, traceback=trace)
         self._put(record, files=None, units=1 + len(trace) // _UNIT_CHARACTERS)
 
     def _put(self, record: logging.LogRecord, files: list[str] | None, units: int) -> None:
