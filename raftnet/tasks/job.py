@@ -96,7 +96,7 @@ class TaskJob[Result]:
     def result(self, timeout_s: Time | None = None, **unknown: Never) -> Result:
         """Wait for the job and return its result. Raises JobError if the job failed, is unknown, or
         is still pending after `timeout_s`, and RuntimeError in the transaction that holds it."""
-        _check_wait("result", timeout_s, unknown)
+        check_wait("result", timeout_s, unknown)
         if timeout_s != 0 and "django.db" in sys.modules:
             from raftnet.tasks.integrations import transactions
 
@@ -132,7 +132,7 @@ class TaskJob[Result]:
 
     async def aresult(self, timeout_s: Time | None = None, **unknown: Never) -> Result:
         """`result` for asyncio."""
-        _check_wait("aresult", timeout_s, unknown)
+        check_wait("aresult", timeout_s, unknown)
         if timeout_s != 0 and "django.db" in sys.modules:
             from raftnet.tasks.integrations import transactions
 
@@ -211,8 +211,8 @@ def _unpickle(
     return TaskJob(queue, id, enqueuing_app or task.app, task.app.signature_of(task.name))
 
 
-def _check_wait(method: str, timeout_s: Time | None, unknown: Mapping[str, object]) -> None:
-    """Check a call of `result` or `aresult`, whose name is `method`. Raise TypeError for an unknown
+def check_wait(method: str, timeout_s: Time | None, unknown: Mapping[str, object]) -> None:
+    """Check a call of a `method` that waits, such as `result`. Raise TypeError for an unknown
     option, and warn if the call would make a running task wait."""
     if unknown:
         raise TypeError(f"{method}() has no option {min(unknown)!r}: write {method}(timeout_s=...)")

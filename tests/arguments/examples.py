@@ -133,6 +133,8 @@ _ROWS = {
     "packages": ("json.tool", text),
     "call then.calls": (Live("call"), special),
     "calls": (Live("calls"), listed),
+    "jobs": (Live("job_ids"), listed),
+    "App.jobs": (Live("jobs"), listed),
     "type": (dict, anything),
 }
 EXAMPLES = {key: row for keys, row in _ROWS.items() for key in keys.split()}

@@ -26,7 +26,8 @@ from tools.processes import LocalCluster
 _RANDOM = re.compile(rb"[0-9a-f]{16}")  # the owner of a lock, or the nonce of an event
 _TAKERS = ("dequeue", "dequeue_many", "dequeue_pieces", "lease", "lease_pieces", "consume", "pop")
 _VARYING = ("create_token", "pop")  # their commands have a random number or a version
-_OWN_QUEUES = {"configure": "configured", "inspect": "inspected"}  # by the method's name
+# By the method's name.
+_OWN_QUEUES = {"configure": "configured", "inspect": "inspected", "results": "tasks"}
 
 
 @contextlib.asynccontextmanager
@@ -74,6 +75,7 @@ class Scene:
         self.calls = [self.call]
         self.job = self.task.enqueue(1)
         self.client.queue("tasks").lease(600)[0].ack(2)
+        self.jobs, self.job_ids = [self.job], [self.job.id]
 
         with Client() as earlier:
             earlier.kv_put("earlier", "write")

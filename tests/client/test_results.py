@@ -11,7 +11,7 @@ import raftnet.client
 from raftnet.client import AsyncClient, Client, JobError, NoAnswerError, RefusedError
 from raftnet.client.aio import link
 from raftnet.client.blocking import link as blocking_link
-from raftnet.client.calls import jobs
+from raftnet.client.calls import jobs, leases
 from raftnet.client.values.results import RESULT_BYTES_MAX
 from raftnet.wire.reservedkeys import OwnKey
 from raftnet.wire.watches import encode_watch
@@ -68,6 +68,33 @@ class ResultsTest(unittest.TestCase):
                 job = self.queue.submit(json=1)
                 self.queue.lease(60)[0].ack(result=sent)
                 self.assertEqual((job.state(), self.queue.job(job.id).result()), ("done", read))
+
+    def test_many_results_of_jobs_that_end_in_any_order(self):
+        jobs = [self.queue.submit(json=number) for number in range(40)]
+        messages = self.queue.lease(60, 40)
+        future = self.threads.submit(self.queue.results, jobs, LIMIT_S)
+        until_watches(self.client, 1)
+        for message in messages[::2] + messages[::-2]:
+            message.ack(result=message.json())
+        self.assertEqual(future.result(), list(range(40)))
+
+    def test_many_results_share_one_timeout(self):
+        ids = self.queue.enqueue_batch([""] * 40, keep_s=60)
+        last = self.queue.lease(60, 40)[-1]
+        wait = jobs.JobBase._outcome_by
+
+        def finish_the_last_job_and_wait(job, deadline):
+            yield leases.ack([last.receipt])
+            return (yield from wait(job, deadline))
+
+        with mock.patch.object(
+            jobs.JobBase, "_outcome_by", autospec=True, side_effect=finish_the_last_job_and_wait
+        ) as waits:
+            found = self.queue.results(ids, 0.2, errors=True)
+        self.assertEqual([error.state for error in found[:-1]], ["pending"] * 39)
+        self.assertLessEqual(waits.call_count, 1)  # none if the first read was too slow
+        if waits.called:
+            self.assertIsNone(found[-1])
 
     def test_the_largest_result_in_a_transaction(self):
         job = self.queue.submit("a")

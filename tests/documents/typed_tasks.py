@@ -50,6 +50,8 @@ def results() -> None:
     assert_type(mail.job(17).result(), UUID)
     assert_type(mail.bind("ada"), Call[UUID])
     assert_type(app.enqueue([price.bind(1)])[0].result(), Decimal)
+    assert_type(app.results([price.enqueue(1)]), list[Decimal])
+    assert_type(app.results([price.enqueue(1)], 5, errors=True), list[Decimal | JobError])
     assert_type(gather("all", [price.bind(1)]), list[Decimal])
     assert_type(gather("all", [price.bind(1)], errors=True), list[Decimal | JobError])
     assert_type(step("id", uuid4), UUID)

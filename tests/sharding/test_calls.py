@@ -11,6 +11,7 @@ from unittest import mock
 
 from raftnet.client import AsyncClient, Client, Outcome, RefusedError
 from raftnet.errors import ErrorCode
+from raftnet.tasks import App
 from tests.sharding.stores import WAIT_S, StoreCase, store_of
 from tests.support import forks, launch
 from tests.thorough import only_thorough
@@ -23,6 +24,19 @@ def setUpModule():
 
 
 class AcrossAMoveTest(StoreCase):
+    def test_many_results_on_several_shards(self):
+        app = App("shop", self.client.endpoint, WAIT_S)
+        self.addCleanup(app.client.close)
+        task = app.task(name="echo")(lambda number: number)
+        queues = ["results0", "results1/part", "results2"]
+        jobs = [task.using(queue=queues[number % 3]).enqueue(number) for number in range(9)]
+        for number, name in enumerate(queues, 1):
+            self.put(number, name.partition("/")[0])
+            for message in self.client.queue(name).lease(600, 3):
+                message.ack(result=message.json()["args"][0])
+        self.assertEqual(app.results(jobs), list(range(9)))
+        self.assertEqual(asyncio.run(app.aresults(jobs)), list(range(9)))
+
     def test_receipts_deduplication_results_and_waits(self):
         queue, idle = self.client.queue("a/jobs"), self.client.queue("a/idle")
         first = queue.enqueue("once", dedup="d")

@@ -146,7 +146,13 @@ class AppTest(unittest.TestCase):
         self.assertEqual({wait() for wait in self.waits(job)}, {8})
 
     def waits(self, job):
-        return [job.result, self.task.job(job.id).result, async_to_sync(job.aresult)]
+        return [
+            job.result,
+            self.task.job(job.id).result,
+            async_to_sync(job.aresult),
+            lambda: self.task.app.results([job])[0],
+            lambda: async_to_sync(self.task.app.aresults)([job])[0],
+        ]
 
     def test_a_delayed_call_is_not_delivered_before_its_time(self):
         with transaction.atomic():

@@ -32,7 +32,7 @@ class AsyncQueue:
     a str is sent as UTF-8.
 
     sending             enqueue, enqueue_batch, enqueue_many, enqueue_stream
-    jobs with results   submit, job
+    jobs with results   submit, job, results
     at most once        dequeue, dequeue_many, dequeue_pieces
     at least once       lease, lease_pieces; then ack, nack, reject and extend of the message
     consumer loop       consume
@@ -72,6 +72,7 @@ class AsyncQueue:
     enqueue_batch = awaited(_Queue.enqueue_batch)
     enqueue_command = _Queue.enqueue_command
     submit = awaited(_Queue.submit, AsyncJob)
+    results = awaited(_Queue.results)
 
     def job(self, id: int) -> AsyncJob:
         """Return a handle on the job with this message id. This sends no request."""

@@ -42,6 +42,7 @@ from raftnet.wire.watches import WatchWhat, decode_watch_event, encode_watch
 _PROGRESS_S = 1.0  # the time limit for reading a job's progress, which is added to a wait
 _FIRST_WATCH_S = 1.0  # after this time without an event, a read checks the cluster
 _REASON_SHOWN_MAX = 300
+_NO_PROGRESS = JobProgress()
 
 
 def submit(
@@ -61,6 +62,28 @@ def submit(
         raise MalformedError("keep_s must be above 0: use enqueue for a message without a result")
     enqueue = enqueues.enqueue(queue, message, priority, delay_s, ttl_s, dedup, group, keep_s)
     return enqueue._replace(read=lambda status, payload: job(enqueue.read(status, payload)))
+
+
+def deadline_after(timeout_s: Time | None) -> float:
+    """Return the time by `clock()` at which a wait that begins now ends."""
+    if timeout_s is None or timeout_s == math.inf:
+        return math.inf
+    return clock() + milliseconds(timeout_s, "timeout_s") / 1000
+
+
+def job_error(
+    queue: bytes, id: int, outcome: JobOutcome, progress: JobProgress = _NO_PROGRESS
+) -> JobError:
+    """Return the error for a job that has failed, is unknown or is still pending."""
+    reason = outcome.data.decode("utf-8", "surrogateescape")
+    text = f"failed: {reason[:_REASON_SHOWN_MAX]!r}"
+    if outcome.state == "unknown":
+        text = "is unknown: check its queue and id, or submit jobs with a longer keep time"
+    elif outcome.state == "pending":
+        reason = progress.reason
+        text = f"is still pending: {progress.text or 'wait longer'}"
+    name = queue.decode("utf-8", "surrogateescape")
+    return JobError(f"job {id} of the queue {name!r} {text}", outcome.state, reason)
 
 
 class JobBase:
@@ -95,16 +118,16 @@ class JobBase:
         return outcome.state
 
     def _outcome(self, timeout_s: Time | None) -> Steps[JobOutcome]:
-        """Wait until the job is no longer pending, or until the time is up, and return its outcome.
+        """Wait until the job has ended, or until the time is up, and return its outcome."""
+        return self._outcome_by(deadline_after(timeout_s))
+
+    def _outcome_by(self, deadline: float) -> Steps[JobOutcome]:
+        """Like `_outcome`, but wait until `clock()` reaches `deadline`.
 
         A short job needs only the first watch. After that, reads alternate with watches. Unlike a
         watch, a read follows a move to another shard, and raises an error if the cluster is
         unreachable.
         """
-        if timeout_s is None or timeout_s == math.inf:
-            deadline = math.inf
-        else:
-            deadline = clock() + milliseconds(timeout_s, "timeout_s") / 1000
         seen = None  # the newest outcome that was read, with its log index
         first_wait_s = min(deadline - clock(), self._client.timeout_s, _FIRST_WATCH_S)
         if first_wait_s > 0:
@@ -127,17 +150,17 @@ class JobBase:
         """Wait for the job, and return its decoded result. Raises JobError if the job has failed,
         is unknown, or is still pending after `timeout_s`."""
         check_callback(parse_float, "parse_float")
-        state, data = yield from self._outcome(timeout_s)
-        if state == "done":
-            return read_result(data, parse_float or None)
-        reason = data.decode("utf-8", "surrogateescape")
-        text = f"failed: {reason[:_REASON_SHOWN_MAX]!r}"
-        if state == "unknown":
-            text = "is unknown: check its queue and id, or submit jobs with a longer keep time"
-        elif state == "pending":
-            _, reason, progress = yield from self._progress()  # attempt, last failure, one line
-            text = f"is still pending: {progress or 'wait longer'}"
-        raise JobError(f"job {self.id} of the queue {self._queue!r} {text}", state, reason)
+        outcome = yield from self._outcome(timeout_s)
+        if outcome.state == "done":
+            return read_result(outcome.data, parse_float or None)
+        raise (yield from self._error(outcome))
+
+    def _error(self, outcome: JobOutcome) -> Steps[JobError]:
+        """Return the error for an outcome without a result, with the progress of a pending job."""
+        progress = _NO_PROGRESS
+        if outcome.state == "pending":
+            progress = yield from self._progress()
+        return job_error(self._queue_bytes, self.id, outcome, progress)
 
     def _progress(self) -> Steps[JobProgress]:
         """Return why the job is still pending: its attempt, its last failure, and a line of text.
