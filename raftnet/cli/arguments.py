@@ -33,6 +33,10 @@ class Literal(str):
     """A word that stood behind --: it means what it says, also where it says -."""
 
 
+class Unsaid(int):
+    """A default value, as opposed to a number that the user typed."""
+
+
 def mark_literals(words: list[str]) -> list[str]:
     """The same words, those behind the first -- as Literal."""
     if "--" not in words:

@@ -14,6 +14,9 @@ from collections.abc import Iterator
 from raftnet import loading
 from raftnet.cli.exitstatus import INTERRUPTED
 
+# New objects before a garbage collection. The late imports of a short command create fewer.
+_SHORT_COMMAND_OBJECTS = 50_000
+
 
 def run_program(argv: list[str]) -> int:
     """Run the command line, and return its exit status. The process must then exit."""
@@ -23,7 +26,9 @@ def run_program(argv: list[str]) -> int:
             from raftnet.cli import commandline, shortcommands
 
             parser, steps, parsed = commandline.parse(argv)
-            if not all(map(shortcommands.is_short, parsed)):
+            if all(map(shortcommands.is_short, parsed)):
+                gc.set_threshold(_SHORT_COMMAND_OBJECTS)
+            else:
                 loading.load_deferred_imports()
         return commandline.perform(parser, steps, parsed)
     except KeyboardInterrupt:

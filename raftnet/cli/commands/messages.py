@@ -10,7 +10,7 @@ from raftnet.cli.commands import (QUEUE, Commands, Section, argument, local_opti
 from raftnet.cli.display.emptyhint import say_why_empty
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
 from raftnet.cli.lines import lineplace, outputpipe
-from raftnet.cli.lines.following import Following, Unsaid
+from raftnet.cli.lines.following import Following
 from raftnet.cli.output import Output
 from raftnet.cli.terminal.results import body_lines
 from raftnet.client.client import Client
@@ -157,7 +157,7 @@ def _resumed_place(resume: tuple[bytes, int, int | None], commands: list[bytes])
     argument("--consumer", metavar="NAME",
              help="with --lease, the consumer name that the leases and inspect commands show "
              "(default: host:pid)"),
-    argument("-n", dest="count", metavar="COUNT", type=kinds.taken_count, default=Unsaid(1),
+    argument("-n", dest="count", metavar="COUNT", type=kinds.taken_count, default=kinds.Unsaid(1),
              help='maximum number of messages, or "all" (default: 1; unlimited with --follow)'),
     argument("--follow", action="store_true", help="keep printing messages as they arrive, until "
              "Ctrl-C; with --wait, stop when no message has arrived for that long; into a pipe, "

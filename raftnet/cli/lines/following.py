@@ -40,10 +40,6 @@ _WAIT_S = 3600.0  # per request; the next request continues the wait
 _PIECE = MachineConfig().dequeue_count_max  # the most messages that one request dequeues
 
 
-class Unsaid(int):
-    """A default value, as opposed to a number that the user typed."""
-
-
 def ask_again[T](client: Client, question: Callable[[Client], T]) -> T | None:
     """Resume the client's last request, which Ctrl-C interrupted, and return its outcome.
 
@@ -72,7 +68,7 @@ class Following:
         self._output = output
         self._queue = arguments.queue
         self._remaining: int | None = None  # the messages still to dequeue; None without -n
-        if not isinstance(arguments.count, Unsaid):  # the user has typed -n
+        if not isinstance(arguments.count, kinds.Unsaid):  # the user has typed -n
             self._remaining = arguments.count
         self._dequeued = 0
         # Until a request has been sent, a token that was passed with --resume is still needed.
