@@ -56,23 +56,24 @@ def join(body: bytes, offset: int, count: int) -> Joined | None:
     dedup_ids = []  # each with its length
     messages = []
     end = len(body)
-    read_length = _U32.unpack_from
     try:
         queue, head = _read_head(body, offset + _LENGTH_BYTES)
         head_and_count = head + _COUNT_OF_ONE
         id_offset = _LENGTH_BYTES + len(head_and_count)  # from the start of a command
+        empty_length = len(head_and_count) + len(_EMPTY_MESSAGE)
+        read_start = Struct(f">I{len(head_and_count)}sBI").unpack_from
         while offset < end:
+            length, found, id_bytes, size = read_start(body, offset)
             id_start = offset + id_offset
-            id_end = id_start + 1 + body[id_start]
-            message_start = id_end + _LENGTH_BYTES
-            message_end = message_start + read_length(body, id_end)[0]
-            command_start = offset + _LENGTH_BYTES
-            offset = command_start + read_length(body, offset)[0]
-            if offset != message_end or body[command_start:id_start] != head_and_count:
+            id_end = id_start + 1 + id_bytes
+            if id_bytes:  # the message's size follows the id
+                (size,) = _U32.unpack_from(body, id_end)
+            if found != head_and_count or length != empty_length + id_bytes + size:
                 return None
+            offset += _LENGTH_BYTES + length
             dedup_ids.append(body[id_start:id_end])
-            messages.append(body[message_start:message_end])
-    except IndexError, MalformedError, StructError:
+            messages.append(body[offset - size : offset])
+    except MalformedError, StructError:
         return None
     if offset != end or len(messages) != count:
         return None
