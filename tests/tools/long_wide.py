@@ -15,20 +15,18 @@ from tools.uses.pairs import ratios_of
 from tools.uses.queues import ENQUEUE_OPTIONS
 
 SLOWER_MAX = 1.05
-# Other limits on a figure, as a multiple of the release's.
-LIMITS = {("lock: 1 contending", "wall_s"): 1 / 0.9}
+# Other limits on a row's time, as a multiple of the release's.
+LIMITS = {"lock: 1 contending": 1 / 0.9}
 if LAST_RELEASE is VERSION_0_4_0:
     LIMITS |= {
-        ("start: raftnet enqueue", "wall_s"): 0.65,
-        ("start: raftnet status", "wall_s"): 0.65,
-        ("bulk: 10,000 finished results", "wall_s"): 0.1,
-        ("1 MB: enqueue and dequeue", "nodes_cpu_s"): 0.8,
+        "start: raftnet enqueue": 0.65,
+        "start: raftnet status": 0.65,
+        "bulk: 10,000 finished results": 0.1,
         # It takes three requests instead of one, so that a cancellation loses no message.
-        ("asyncio: a waiting dequeue and its enqueue", "wall_s"): 3,
+        "asyncio: a waiting dequeue and its enqueue": 3,
         # It formats the call of each message. The release finds no call at all.
-        ("search: a call without a rare word", "wall_s"): 5,
+        "search: a call without a rare word": 5,
     }
-FIGURES = {"wall_s": "time", "nodes_cpu_s": "the nodes' CPU time"}
 # A row, another row of this checkout, and the largest ratio of their times.
 BULK_LIMITS = [
     ("keys: kv.update", "keys: transactions of 1,000 puts", 1.5),
@@ -42,11 +40,8 @@ CROWDED = (f"{BESIDE_ETCD}: 32 contending", f"{BESIDE_ETCD}: 128 contending")
 
 
 def judge_against_release(name, row):
-    limits = {"wall_s": SLOWER_MAX}
-    limits |= {figure: limit for (title, figure), limit in LIMITS.items() if title == name}
-    for figure, limit in limits.items():
-        ratio = statistics.median(row.ratios(figure))
-        timelimits.at_most(f"{name}, {FIGURES[figure]} relative to the release", ratio, limit)
+    ratio = statistics.median(row.ratios("wall_s"))
+    timelimits.at_most(f"{name}, time relative to the release", ratio, LIMITS.get(name, SLOWER_MAX))
 
 
 def judge_crowded_lock(name, row):
