@@ -56,11 +56,10 @@ from raftnet.machine.operations.topics import Topics
 from raftnet.machine.paging.page import Body, read_first
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.sharding.table import ShardReads, Shards
-from raftnet.wire import commands, queuecommands, receives
+from raftnet.wire import commands, receives
 from raftnet.wire.operations import LISTS, Operation
 
-_DEQUEUE, _LEASE_WITH = int(Operation.DEQUEUE), int(Operation.LEASE_WITH)
-_RECEIVE = int(Operation.RECEIVE)
+_DEQUEUE, _RECEIVE = int(Operation.DEQUEUE), int(Operation.RECEIVE)
 _COUNT_TEXT = b"count: 1 to dequeue_count_max"
 
 
@@ -195,9 +194,9 @@ class Executor:
 
     def perform(self, command: bytes) -> Result:
         """One command on the queues, without a wait."""
-        if command == self._single[0]:
-            return self._dequeue_one(self._single[1])
         operation = command[0] if command else 0
+        if operation == _DEQUEUE and command == self._single[0]:
+            return self._dequeue_one(self._single[1])
         if operation in LISTS:
             result = transactions.perform(self, command)
         else:
@@ -224,27 +223,28 @@ class Executor:
         waits from now on."""
         if command == self._single[0]:
             return self._dequeue_one(self._single[1])
-        lease_ms, consumer, tells_sent, options = 0, b"", command[0] == _LEASE_WITH, 0
+        operation, options, over = command[0], 0, None
         try:
-            if command[0] == _DEQUEUE:
+            if operation == _DEQUEUE:
                 name, count, wait_ms = commands.decode_dequeue(command)
-            elif command[0] == _RECEIVE:
+                lease_ms, consumer, tells_sent = 0, b"", False
+                if not 1 <= count <= self.config.dequeue_count_max:
+                    over = _COUNT_TEXT
+                elif wait_ms > self.config.wait_ms_max:
+                    over = b"wait_ms_max"
+            elif operation == _RECEIVE:
                 name, count, wait_ms, lease_ms, consumer, options = receives.decode_receive(command)
                 tells_sent = True
+                over = self.queue_operations.checked_lease(count, wait_ms, lease_ms)
             else:
-                name, count, wait_ms, lease_ms, consumer = queuecommands.decode_lease(command)
+                name, wait_ms, over, (count, lease_ms, consumer, tells_sent) = (
+                    self.queue_operations.decoded_lease(command))
         except MalformedError:
             return MALFORMED, b""
         if not wait_ms:
             return self.perform(command)
-        if command[0] != _DEQUEUE:
-            over = self.queue_operations.checked_lease(count, wait_ms, lease_ms)
-            if over is not None:
-                return self.text(LIMIT, over)
-        elif not 1 <= count <= self.config.dequeue_count_max:
-            return self.text(LIMIT, _COUNT_TEXT)
-        elif wait_ms > self.config.wait_ms_max:
-            return self.text(LIMIT, b"wait_ms_max")
+        if over is not None:
+            return self.text(LIMIT, over)
         queue = self.queues.by_name.get(name)
         is_ready = queue is not None and queue.ready()
         if is_ready and (queue.ordinary and not self.throttle.is_on
@@ -483,8 +483,8 @@ class Executor:
         """Take messages for ever or, with `lease_ms`, so long; the result, and the room left. At
         least one is ready."""
         queue.used_ms = self.now_ms
-        if (queue.has_tags or queue.settings is not None and queue.settings.has_limit
-                or self.throttle.is_on or options):
+        if (queue.has_tags and not lease_ms or self.throttle.is_on or options
+                or queue.settings is not None and queue.settings.has_limit):
             return self.limits.take(name, queue, count, room, lease_ms, consumer, tells_sent,
                                     options)[:2]
         if lease_ms:

@@ -55,8 +55,9 @@ _REFERENCE = Struct(">QI")  # the first of some consecutive delivery numbers, an
 # These read (count, first delivery) from the result of a LEASE and of a LEASE_WITH.
 _unpack_lease = Struct(">I8xQ").unpack_from
 _unpack_lease_with = Struct(">8xI12xQ").unpack_from
-# Packs the kept reply to a single lease, from `_FORM_AT` on: form, length, status, reference.
-_pack_single = Struct(">BIBQI").pack
+_RESULT_HEAD_BYTES = 5  # the length and the status before a payload
+_REFERENCE_RESULT_BYTES = 1 + _REFERENCE.size  # the status and the reference
+_pack_reference = Struct(">IBQI").pack  # a whole result: length, status, reference
 
 Result = tuple[int, bytes]
 Done = tuple[list[bytes], list[Result]]  # the commands of a request, and their results
@@ -94,14 +95,23 @@ def keep_single(reply: bytes, is_with: bool) -> bytes:
     """
     if reply[_FORM_AT] != FORM_RESULTS or reply[_STATUS_AT] != _OK:
         return reply
+    return keep_last(reply, _STATUS_AT + 1, is_with)
+
+
+def keep_last(reply: bytes, payload_at: int, is_with: bool) -> bytes:
+    """Return the stored form of a reply in which only the last result has leased messages.
+
+    `payload_at` is the offset of that result's payload. `is_with` is as for `keep_single`.
+    """
     if is_with:
         status = LEASED_WITH
-        count, delivery = _unpack_lease_with(reply, _STATUS_AT + 1)
+        count, delivery = _unpack_lease_with(reply, payload_at)
     else:
         status = LEASED
-        count, delivery = _unpack_lease(reply, _STATUS_AT + 1)
-    # Keep the head. The rest is the form, and one result: its length, status and reference.
-    return reply[:_FORM_AT] + _pack_single(KEPT, 1 + _REFERENCE.size, status, delivery, count)
+        count, delivery = _unpack_lease(reply, payload_at)
+    earlier_results = reply[_RESULTS_AT : payload_at - _RESULT_HEAD_BYTES]
+    last_result = _pack_reference(_REFERENCE_RESULT_BYTES, status, delivery, count)
+    return b"".join((reply[:_FORM_AT], _KEPT_FORM, earlier_results, last_result))
 
 
 def _shortened(commands: list[bytes], results: list[Result]) -> list[Result]:

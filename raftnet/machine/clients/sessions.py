@@ -149,35 +149,41 @@ class Sessions:
         session.waiting += 1
 
     def step(self, session_id: bytes, session: Session, acknowledged: int, reply: bytes,
-             now_ms: int) -> None:
-        """`use`, `acknowledge` and `keep` of the session's next single command, in one. Invariant:
-        it does not wait."""
+             now_ms: int, count: int = 1) -> None:
+        """`use`, `acknowledge` and `keep` of the session's next request, which has `count`
+        commands, in one. Invariant: the session does not wait."""
         last = session.last
-        session.last = first = last + 1
         session.used_ms = now_ms
         self._unused.move_to_end(session_id)
-        firsts, replies = session.firsts, session.replies
-        if acknowledged >= last and len(firsts) == 1:
+        replies = session.replies
+        if acknowledged >= last and len(replies) == 1:
             # nearly always: the reply takes the place of the one before it
             self.kept_bytes += len(reply) - len(replies[0])
-            firsts[0] = first
+            session.firsts[0] = last + 1
             replies[0] = reply
-            return
-        if firsts and acknowledged >= firsts[0]:
-            session.last = last         # the kept frames end there
-            self.acknowledge(session, acknowledged)
-            session.last = first
-        firsts.append(first)
-        replies.append(reply)
-        self.kept_bytes += KEPT_REPLY_OVERHEAD_BYTES + len(reply)
+        else:
+            if replies and acknowledged >= session.firsts[0]:
+                self.acknowledge(session, acknowledged)
+            session.firsts.append(last + 1)
+            replies.append(reply)
+            self.kept_bytes += KEPT_REPLY_OVERHEAD_BYTES + len(reply)
+        session.last = last + count
+
+    def step_to_wait(self, session_id: bytes, session: Session, acknowledged: int,
+                     now_ms: int) -> None:
+        """`step` for a command that waits; see `complete`."""
+        self.step(session_id, session, acknowledged, b"", now_ms)
+        session.replies[-1] = None
+        session.waiting = 1
+        del self._unused[session_id]
 
     def complete(self, session_id: bytes, first: int, reply: bytes, now_ms: int) -> None:
         """The wait at `first` has its reply: keep it. Counts as a use."""
         session = self.by_id.get(session_id)
         if session is None:         # it has left in a parcel, with this reply
             return
-        at = session.find(first)
-        assert at is not None and session.replies[at] is None
+        at = bisect_left(session.firsts, first)
+        assert session.firsts[at] == first and session.replies[at] is None
         session.replies[at] = reply
         self.kept_bytes += len(reply)
         session.used_ms = now_ms

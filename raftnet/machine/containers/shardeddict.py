@@ -52,7 +52,7 @@ class ShardedDict(MutableMapping):
 
     def get(self, key, default=None):
         """The entry, or the default."""
-        return self._shards[hash((key,)) & self._mask].get(key, default)
+        return self._shards[self._mask and hash((key,)) & self._mask].get(key, default)
 
     def __setitem__(self, key, entry) -> None:
         shard = self._shards[self._mask and hash((key,)) & self._mask]
@@ -64,6 +64,13 @@ class ShardedDict(MutableMapping):
                 self._split()
 
     put = __setitem__       # Python calls a method faster than it calls an operator
+
+    def add(self, key, entry) -> None:
+        """Add an entry whose key is not there."""
+        self._shards[self._mask and hash((key,)) & self._mask][key] = entry
+        self.size = size = self.size + 1
+        if size > ONE_SHARD_MAX and not self._mask:
+            self._split()
 
     def add_new(self, keys: Sequence, entries: list) -> None:
         """Add entries whose keys are not there."""
@@ -97,10 +104,12 @@ class ShardedDict(MutableMapping):
             self._shards[hash((key,)) & self._mask][key] = entry
 
     def __delitem__(self, key) -> None:
-        del self._shards[hash((key,)) & self._mask][key]
+        del self._shards[self._mask and hash((key,)) & self._mask][key]
         self.size -= 1
         if not self.size:
             self.clear()        # the tables too
+
+    remove = __delitem__    # as `put`
 
     def discard(self, key) -> None:
         """Remove the entry if there is one."""

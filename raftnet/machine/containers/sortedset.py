@@ -49,22 +49,17 @@ class SortedSet:
     def add(self, item: Any) -> None:
         """Let the item be among them."""
         assert item, "b'' stands for what is before all items"
-        if self._chunks and item > self._chunks[-1][-1]:
-            if len(self._chunks[-1]) < CHUNK_ITEMS_MAX:
-                self._chunks[-1].append(item)
-            else:
-                self._chunks.append([item])
-                self._firsts.append(item)
+        chunks = self._chunks
+        if chunks and item > (chunk := chunks[-1])[-1] and len(chunk) < CHUNK_ITEMS_MAX:
+            chunk.append(item)
             self.size += 1
             return
-        which = bisect_right(self._firsts, item) - 1
-        if which < 0:
-            if not self._firsts:
-                self._firsts.append(item)
-                self._chunks.append([item])
-                self.size = 1
-                return
-            which = 0
+        if not chunks or item > chunk[-1]:
+            chunks.append([item])
+            self._firsts.append(item)
+            self.size += 1
+            return
+        which = max(bisect_right(self._firsts, item) - 1, 0)
         chunk = self._chunks[which]
         at = bisect_left(chunk, item)
         if at < len(chunk) and chunk[at] == item:
@@ -127,32 +122,41 @@ class SortedSet:
 
     def discard(self, item: Any) -> None:
         """Let the item not be among them."""
-        if self._firsts and item == self._firsts[0]:    # what is due, or next
-            which = at = 0
+        firsts = self._firsts
+        if firsts and item == firsts[0]:    # what is due, or next
+            which = 0
             chunk = self._chunks[0]
+            del chunk[0]
         else:
-            which = bisect_right(self._firsts, item) - 1
+            which = bisect_right(firsts, item) - 1
             if which < 0:
                 return
             chunk = self._chunks[which]
-            at = bisect_left(chunk, item)
-            if at == len(chunk) or chunk[at] != item:
+            at = bisect_right(chunk, item) - 1
+            if chunk[at] != item:
                 return
-        del chunk[at]
+            del chunk[at]
         self.size -= 1
         if not chunk:
-            del self._chunks[which]
-            del self._firsts[which]
+            del self._chunks[which], firsts[which]
             return
-        if not at:
-            self._firsts[which] = chunk[0]
-        size = len(chunk)
-        if size <= _JOINED_ITEMS_MAX:
-            if (which + 1 < len(self._chunks)
+        firsts[which] = chunk[0]
+        if len(firsts) > 1 and (size := len(chunk)) <= _JOINED_ITEMS_MAX:
+            if (which + 1 < len(firsts)
                     and size + len(self._chunks[which + 1]) <= _JOINED_ITEMS_MAX):
                 self._join(which)
             elif which and size + len(self._chunks[which - 1]) <= _JOINED_ITEMS_MAX:
                 self._join(which - 1)
+
+    def discard_member(self, item: Any) -> None:
+        """`discard` an item that is known to be among them. Quicker while there is one chunk."""
+        chunk = self._chunks[0]
+        if self.size == len(chunk) > 1:
+            del chunk[bisect_left(chunk, item)]
+            self._firsts[0] = chunk[0]
+            self.size -= 1
+        else:
+            self.discard(item)
 
     def discard_rising(self, items: list[bytes]) -> None:
         """`discard` items that are in order, each once, and all among them. Quick where they are

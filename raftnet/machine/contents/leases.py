@@ -5,6 +5,8 @@ the queue's slot (wire/slots.py). A lease that is past its deadline has ended fo
 whether or not that was carried out. What is done in an atomic list is taken back in reverse order.
 """
 
+from itertools import repeat
+
 from raftnet.machine.containers.deadlines import Deadlines
 from raftnet.machine.containers.shardeddict import ShardedDict
 from raftnet.machine.contents.message import Message
@@ -39,18 +41,17 @@ class Leases:
 
     def begin(self, leases: list[Lease]) -> None:
         """New ones, numbered from `next_delivery` on, that end at the same time."""
-        first = leases[0].delivery
-        end = first + len(leases)
+        first = leases[0]
+        deliveries = range(first.delivery, first.delivery + len(leases))
         self.next_delivery += len(leases)
-        self.by_delivery.add_new(range(first, end), leases)
-        deadline_ms = leases[0].deadline_ms
-        self._deadlines.add_rising([(deadline_ms, delivery) for delivery in range(first, end)])
+        self.by_delivery.add_new(deliveries, leases)
+        self._deadlines.add_rising(list(zip(repeat(first.deadline_ms), deliveries)))
 
     def begin_one(self, lease: Lease) -> None:
         """A new one, numbered `next_delivery`."""
         delivery = lease.delivery
         self.next_delivery += 1
-        self.by_delivery[delivery] = lease
+        self.by_delivery.add(delivery, lease)
         self._deadlines.add((lease.deadline_ms, delivery))
 
     def restore(self, lease: Lease) -> None:
@@ -62,8 +63,8 @@ class Leases:
 
     def end(self, lease: Lease) -> None:
         """Forget it. Where its beginning is undone, who does that restores the counter."""
-        del self.by_delivery[lease.delivery]
-        self._deadlines.discard((lease.deadline_ms, lease.delivery))
+        self.by_delivery.remove(lease.delivery)
+        self._deadlines.discard_member((lease.deadline_ms, lease.delivery))
         if lease.message.turn:
             self._hold(lease, -1)
 

@@ -23,7 +23,8 @@ PagedBody instead of bytes (paging/); only its length is used here.
 from array import array
 from collections import OrderedDict, deque
 from collections.abc import Iterator
-from itertools import islice
+from itertools import accumulate, islice, repeat, starmap, takewhile
+from operator import attrgetter
 
 from raftnet.machine.containers.deadlines import Deadlines
 from raftnet.machine.containers.shardeddict import ShardedDict
@@ -48,6 +49,7 @@ MESSAGE_OVERHEAD_BYTES = 12
 Item = tuple[int, Body | Message, int]          # place, plain or not, priority
 # A message in `Queue.by_id`: ready or behind, leased, or the item of `Queue.delayed`.
 Indexed = Message | Lease | tuple[int, int, Message]
+_delivery_of, _message_id_of, _body_of = map(attrgetter, ("delivery", "message.id", "message.body"))
 
 
 class Queue(Level):
@@ -208,18 +210,14 @@ class Queue(Level):
              overhead: int = MESSAGE_OVERHEAD_BYTES) -> tuple[list[tuple[int, bytes]], int]:
         """Where all are plain, of priority 0: remove up to `count` from the head, until the next
         would not fit into `room` bytes. Returns [(id, message)] and the room that is left."""
-        ids, messages = self.ids, self.messages
-        taken = []
-        taken_bytes = 0
-        while messages and len(taken) < count:
-            length = len(messages[0])
-            if length + overhead > room:
-                break
-            room -= length + overhead
-            taken_bytes += length
-            taken.append((ids.popleft(), messages.popleft()))
-        self.size_bytes -= taken_bytes
-        return taken, room
+        needed = map(overhead.__add__, map(len, islice(self.messages, count)))
+        totals = list(takewhile(room.__ge__, accumulate(needed)))       # of those that fit
+        if not totals:
+            return [], room
+        count, used = len(totals), totals[-1]
+        self.size_bytes -= used - count * overhead
+        return list(zip(starmap(self.ids.popleft, repeat((), count)),
+                        starmap(self.messages.popleft, repeat((), count)))), room - used
 
     def undo_take(self, taken: list[tuple[int, bytes]]) -> None:
         """Take back a `take`."""
@@ -403,9 +401,12 @@ class Queue(Level):
         """Note that one of its messages is out."""
         if self.leased is None:
             self.leased = SortedSet()
+        if self.by_id is None:
+            self.by_id = ShardedDict()
+        message = lease.message
         self.leased.add(lease.delivery)
-        self._index(lease.message.id, lease)
-        self.away_bytes += len(lease.message.body)
+        self.by_id.put(message.id, lease)
+        self.away_bytes += len(message.body)
 
     def lend_all(self, leases: list[Lease]) -> None:
         """Note that some are, in order of delivery."""
@@ -413,13 +414,13 @@ class Queue(Level):
             self.leased = SortedSet()
         if self.by_id is None:
             self.by_id = ShardedDict()
-        self.leased.add_rising([lease.delivery for lease in leases])
-        self.by_id.add_new([lease.message.id for lease in leases], leases)
-        self.away_bytes += sum([len(lease.message.body) for lease in leases])
+        self.leased.add_rising(list(map(_delivery_of, leases)))
+        self.by_id.add_new(list(map(_message_id_of, leases)), leases)
+        self.away_bytes += sum(map(len, map(_body_of, leases)))
 
     def end_lending(self, lease: Lease) -> None:
         """It came back, or is gone."""
-        self.leased.discard(lease.delivery)
+        self.leased.discard_member(lease.delivery)
         self.by_id.discard(lease.message.id)
         self.away_bytes -= len(lease.message.body)
 

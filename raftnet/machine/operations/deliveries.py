@@ -8,6 +8,7 @@ executor's journal, with the call that undoes it. One entry carries out at most
 entries do the rest. A message with tags enters and leaves through groupsandjobs.py.
 """
 
+from itertools import repeat
 from operator import attrgetter
 
 from raftnet.machine.containers.deadlines import DueQueues
@@ -23,6 +24,7 @@ from raftnet.machine.contents.senttimes import SPARE, Finder, forget
 from raftnet.machine.contents.settings import DEFAULTS, Settings, default_dead_letter, defaults_of
 from raftnet.machine.operations import groupsandjobs
 from raftnet.machine.operations.handlers import LIMIT, OK, REPLY_FULL, Result
+from raftnet.machine.paging.page import Body
 from raftnet.wire import jobs
 from raftnet.wire.celeryqueues import is_celery_internal
 from raftnet.wire.listings import WAITING_SINCE
@@ -151,107 +153,118 @@ class Deliveries:
         one is ready. `tells_sent`: the result is that of a LEASE_WITH."""
         executor = self._executor
         leases = executor.leases
-        count = min(count, self._config.leases_max - leases.by_delivery.size)
-        if count <= 0:
+        allowed = self._config.leases_max - leases.by_delivery.size
+        if allowed <= 0:
             return (LIMIT, b"leases_max"), room
+        if count == 1 or queue.ready() == 1:
+            return self._lease_one(name, queue, room, lease_ms, consumer, tells_sent)
+        count = min(count, allowed)
         overhead = TOLD_OVERHEAD_BYTES if tells_sent else LEASED_OVERHEAD_BYTES
         if queue.special is None and queue.levels is None:      # all are plain, of priority 0
-            if count == 1:
-                return self.lease_one(name, queue, room, lease_ms, consumer, tells_sent)
-            plain, room = queue.take(count, room, overhead)
-            items = [(place, body, 0) for place, body in plain]
+            taken, room = queue.take(count, room, overhead)
+            undo, time_of, times = queue.undo_take, self._time_of, queue.sent
+            messages = [Message(place, place, body, 0, 1, 0, b"", (), time_of(times, place))
+                        for place, body in taken]
         else:
-            items, room = queue.take_mixed(count, room, overhead)
-        if not items:
+            taken, room = queue.take_mixed(count, room, overhead)
+            undo = queue.put_back
+            messages = [self._delivered(queue, *item) for item in taken]
+        if not taken:
             return (REPLY_FULL, b""), room
         now_ms = executor.now_ms
-        deadline_ms = later(now_ms, lease_ms)
-        leased, rows = [], []
-        delivery = leases.next_delivery
+        first = leases.next_delivery
         if executor.shards.number:
-            delivery += first_delivery(name)
-        for place, what, priority in items:
-            if type(what) is not Message:
-                message = Message(place, place, what, priority, 1, 0, b"", (),
-                                  queue.sent_ms(place, priority) if priority
-                                  else self._time_of(queue.sent, place))
-            else:
-                message = Message(place, what.id, what.body, priority, what.deliveries + 1,
-                                  what.expires_ms, what.origin, what.events, what.sent_ms,
-                                  what.ready_ms, what.tags)
-            leased.append(Lease(delivery, message, name, deadline_ms, now_ms, consumer))
-            body = bytes(message.body)
-            rows.append((message.id, delivery, message.deliveries, message.sent_ms, body,
-                         message.tags) if tells_sent else
-                        (message.id, delivery, message.deliveries, body))
-            delivery += 1
-        if count == 1:          # quicker for one
-            leases.begin_one(leased[0])
-            queue.lend(leased[0])
-        else:
-            leases.begin(leased)
-            queue.lend_all(leased)
+            first += first_delivery(name)
+        leased = list(map(Lease, range(first, first + len(messages)), messages, repeat(name),
+                          repeat(later(now_ms, lease_ms)), repeat(now_ms), repeat(consumer)))
+        leases.begin(leased)
+        queue.lend_all(leased)
         if executor.journal is not None:
-            executor.journal.append((self._undo_lease, queue, leased, items))
+            executor.journal += ((undo, taken), (self._undo_lease, queue, leased))
         executor.touched(name)
-        return (OK, encode_lease_with_result(now_ms, rows) if tells_sent
-                else encode_lease_result(rows)), room
+        if tells_sent:
+            return (OK, encode_lease_with_result(now_ms, [
+                (each.id, delivery, each.deliveries, each.sent_ms, bytes(each.body), each.tags)
+                for delivery, each in enumerate(messages, first)])), room
+        return (OK, encode_lease_result([(each.id, delivery, each.deliveries, bytes(each.body))
+                                         for delivery, each in enumerate(messages, first)])), room
 
-    def lease_one(self, name: bytes, queue: Queue, room: int, lease_ms: int, consumer: bytes,
-                  tells_sent: bool) -> tuple[Result, int]:
-        """`lease` of one message where all are plain, in a straight line. Outside of a list nothing
-        is to be settled afterwards: nobody waits, what is out keeps the queue, and no plain message
-        is ever due."""
+    def _delivered(self, queue: Queue, place: int, what: Body | Message, priority: int) -> Message:
+        """Return the message of an item that was just taken, with one more delivery."""
+        if type(what) is Message:
+            return Message(place, what.id, what.body, priority, what.deliveries + 1,
+                           what.expires_ms, what.origin, what.events, what.sent_ms, what.ready_ms,
+                           what.tags)
+        sent_ms = queue.sent_ms(place, priority) if priority else self._time_of(queue.sent, place)
+        return Message(place, place, what, priority, 1, 0, b"", (), sent_ms)
+
+    def _lease_one(self, name: bytes, queue: Queue, room: int, lease_ms: int, consumer: bytes,
+                   tells_sent: bool) -> tuple[Result, int]:
+        """`lease` of one message, without lists. Outside of a transaction, the queue rarely needs
+        settling afterwards: the lease keeps it from vanishing, and no plain message is ever due."""
         executor = self._executor
-        leases = executor.leases
-        body = queue.messages[0]
-        size = len(body)
-        left = room - size - (TOLD_OVERHEAD_BYTES if tells_sent else LEASED_OVERHEAD_BYTES)
-        if left < 0:
-            return (REPLY_FULL, b""), room
-        queue.messages.popleft()
-        place = queue.ids.popleft()
-        queue.size_bytes -= size
+        leases, journal = executor.leases, executor.journal
+        overhead = TOLD_OVERHEAD_BYTES if tells_sent else LEASED_OVERHEAD_BYTES
+        if queue.special is None and queue.levels is None:      # all are plain, of priority 0
+            body = queue.messages[0]
+            size = len(body)
+            if size + overhead > room:
+                return (REPLY_FULL, b""), room
+            room -= size + overhead
+            queue.messages.popleft()
+            place = queue.ids.popleft()
+            queue.size_bytes -= size
+            item, must_settle = (place, body, 0), False
+            message = Message(place, place, body, 0, 1, 0, b"", (),
+                              self._time_of(queue.sent, place))
+        else:
+            items, room = queue.take_mixed(1, room, overhead)
+            if not items:
+                return (REPLY_FULL, b""), room
+            (item,) = items
+            must_settle = queue.waiters or queue.sent_above or queue.expiries is not None
+            message = self._delivered(queue, *item)
         now_ms = executor.now_ms
         delivery = leases.next_delivery
         if executor.shards.number:
             delivery += first_delivery(name)
-        times = queue.sent
-        sent_ms = self._time_of(times, place)
-        lease = Lease(delivery, Message(place, place, body, 0, 1, 0, b"", (), sent_ms), name,
-                      later(now_ms, lease_ms), now_ms, consumer)
+        lease = Lease(delivery, message, name, later(now_ms, lease_ms), now_ms, consumer)
         leases.begin_one(lease)
         queue.lend(lease)
-        if executor.journal is not None:
-            executor.journal.append((self._undo_lease, queue, [lease], [(place, body, 0)]))
+        if journal is not None:
+            journal += ((queue.put_back, [item]), (self._undo_lease, queue, [lease]))
+            executor.touched(name)
+        elif must_settle:
             executor.touched(name)
         else:
-            if SPARE < len(times) > len(queue.ids):
-                forget(times, queue.ids)
+            if SPARE < len(queue.sent) > len(queue.ids):
+                forget(queue.sent, queue.ids)
             if (watched := executor.queue_watch) is not None:
                 watched.add(name)
-        body = bytes(body)
-        return (OK, encode_lease_with_result(now_ms, [(place, delivery, 1, sent_ms, body, b"")])
-                if tells_sent else encode_lease_result([(place, delivery, 1, body)])), left
+        body = bytes(message.body)
+        if tells_sent:
+            return (OK, encode_lease_with_result(now_ms, [
+                (message.id, delivery, message.deliveries, message.sent_ms, body, message.tags)
+            ])), room
+        return (OK, encode_lease_result([(message.id, delivery, message.deliveries, body)])), room
 
-    def _undo_lease(self, queue: Queue, leased: list[Lease], items: list) -> None:
+    def _undo_lease(self, queue: Queue, leased: list[Lease]) -> None:
         for lease in reversed(leased):
             queue.end_lending(lease)
             self._executor.leases.end(lease)
-        queue.put_back(items)
 
     def lend(self, queue: Queue, lease: Lease) -> None:
         """Begin a lease that has its number. The caller undoes the removal of its message."""
         self._undo_finish(queue, lease)
         if self._executor.journal is not None:
-            self._executor.journal.append((self._undo_lease, queue, [lease], []))
+            self._executor.journal.append((self._undo_lease, queue, [lease]))
         self._executor.touched(lease.queue)
 
     def held(self, message_id: int, delivery: int) -> Lease | None:
         """The lease of that receipt, unless it has ended."""
-        lease = self._executor.leases.by_delivery.get(delivery)
-        if (lease is None or lease.message.id != message_id
-                or lease.deadline_ms <= self._executor.now_ms):
+        executor = self._executor
+        lease = executor.leases.by_delivery.get(delivery)
+        if lease is None or lease.message.id != message_id or lease.deadline_ms <= executor.now_ms:
             return None
         return lease
 
@@ -272,23 +285,25 @@ class Deliveries:
         of a transaction, the queue needs no settling unless it may vanish, let a message in, or
         serve a waiter."""
         executor = self._executor
-        queue = executor.queues.by_name[lease.queue]
+        name, message = lease.queue, lease.message
+        queue = executor.queues.by_name[name]
         queue.done += 1
-        if (executor.journal is not None or queue.leased.size == 1 or lease.message.tags
-                or executor.throttle.is_on
-                or queue.waiters and queue.settings is not None and queue.settings.leased_max):
+        if (executor.journal is not None or queue.leased.size == 1 or executor.throttle.is_on
+                or queue.groups is not None and message.tags
+                or queue.waiters and (message.tags and queue.ready()
+                                      or queue.settings is not None and queue.settings.leased_max)):
             if executor.journal is not None:
                 executor.journal.append((add_events, queue, DONE, -1))
             if executor.throttle.is_on:
-                executor.throttle.add(lease.queue, 1)
+                executor.throttle.add(name, 1)
             self.finish(lease)
-            if lease.message.tags:
-                executor.groups_and_jobs.leave(lease.queue, queue, lease.message, state, result)
-            return
-        executor.leases.end(lease)
-        queue.end_lending(lease)
-        if (watched := executor.queue_watch) is not None:
-            watched.add(lease.queue)
+        else:
+            executor.leases.end(lease)
+            queue.end_lending(lease)
+            if (watched := executor.queue_watch) is not None:
+                watched.add(name)
+        if message.tags:
+            executor.groups_and_jobs.leave(name, queue, message, state, result)
 
     def acknowledge_simple(self, message_id: int, delivery: int) -> bool:
         """Acknowledge a receipt outside of a transaction, unless it is stale or that may serve a
@@ -299,9 +314,15 @@ class Deliveries:
         queue = executor.queues.by_name[lease.queue]
         if queue.waiters and (queue.settings is not None or queue.ready()):
             return False
-        self.acknowledge(lease)
-        if not queue.leased.size:
+        if queue.leased.size == 1:      # the queue may vanish
+            self.acknowledge(lease)
             executor.settle_touched()
+            return True
+        queue.done += 1
+        executor.leases.end(lease)
+        queue.end_lending(lease)
+        if (watched := executor.queue_watch) is not None:
+            watched.add(lease.queue)
         return True
 
     def _undo_finish(self, queue: Queue, lease: Lease) -> None:

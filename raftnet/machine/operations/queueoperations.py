@@ -7,7 +7,9 @@ byte for each receipt, whose command has sixteen. A list ends where the room doe
 """
 
 from itertools import islice
+from struct import Struct
 
+from raftnet.errors import MalformedError
 from raftnet.machine.contents.dedup import Dedup
 from raftnet.machine.contents.eventcounts import RELEASED
 from raftnet.machine.contents.leases import Lease
@@ -39,20 +41,23 @@ _EVENT_BYTES = 31                   # of one event of a history, beside consumer
 _SENT_BYTES = 12                    # what INSPECT_WITH tells of each beyond, and a length
 _LEASE_WITH, _INSPECT_WITH, _DESCRIBE_WITH = map(int, (
     Operation.LEASE_WITH, Operation.INSPECT_WITH, Operation.DESCRIBE_WITH))
+ONE_ACK = Struct(">BIQQ")           # operation, number of receipts, message id, delivery
+_DECODED_LEASES_MAX = 512           # each takes at most about 1.5 KB
+
+# Queue, wait_ms, the limit that it exceeds or None, (count, lease_ms, consumer, is a LEASE_WITH).
+DecodedLease = tuple[bytes, int, bytes | None, tuple[int, int, bytes, bool]]
 
 
 class QueueOperations:
     """The handlers of an executor's commands on queues."""
 
-    __slots__ = ("_executor", "_config", "_deliveries", "_last_lease")
+    __slots__ = ("_executor", "_config", "_deliveries", "_decoded_leases")
 
     def __init__(self, executor, deliveries: Deliveries):
         self._executor = executor
         self._config = executor.config
         self._deliveries = deliveries
-        # The last LEASE that could be performed, its queue, and (count, lease_ms, consumer, whether
-        # it is a LEASE_WITH): consumers send the same bytes for ever.
-        self._last_lease: tuple = None, b"", ()
+        self._decoded_leases: dict[bytes, DecodedLease] = {}    # by command
 
     # --- decode and check
 
@@ -67,25 +72,35 @@ class QueueOperations:
             return b"lease_ms: 1 to lease_ms_max"
         return None
 
+    def decoded_lease(self, command: bytes) -> DecodedLease:
+        """Decode and check a LEASE or LEASE_WITH. The result is cached, because each consumer
+        repeats one command. Raises MalformedError."""
+        decoded = self._decoded_leases.get(command)
+        if decoded is None:
+            name, count, wait_ms, lease_ms, consumer = queuecommands.decode_lease(command)
+            decoded = (name, wait_ms, self.checked_lease(count, wait_ms, lease_ms),
+                       (count, lease_ms, consumer, command[0] == _LEASE_WITH))
+            if len(self._decoded_leases) == _DECODED_LEASES_MAX:
+                self._decoded_leases.clear()
+            self._decoded_leases[command] = decoded
+        return decoded
+
     @handles(Operation.LEASE, Operation.LEASE_WITH)
     def _prepare_lease(self, command: bytes) -> Prepared:
-        if command == self._last_lease[0]:
-            return OK, (self._lease, *self._last_lease[1:])
-        name, count, wait_ms, lease_ms, consumer = queuecommands.decode_lease(command)
+        name, wait_ms, over, what = self.decoded_lease(command)
         if wait_ms:
             return LIMIT, b"a wait is alone in its request and has a session"
-        over = self.checked_lease(count, wait_ms, lease_ms)
         if over is not None:
             return LIMIT, over
-        self._last_lease = command, name, (count, lease_ms, consumer, command[0] == _LEASE_WITH)
-        return OK, (self._lease, *self._last_lease[1:])
+        return OK, (self._lease, name, what)
 
     @handles(Operation.ACK)
     def _prepare_ack(self, command: bytes) -> Prepared:
-        receipts = queuecommands.decode_ack(command)
-        if len(receipts) == 1:
-            return OK, (self._ack, receipts, None)
-        return self._receipts(self._ack, receipts, None)
+        if len(command) == ONE_ACK.size:
+            _, count, message_id, delivery = ONE_ACK.unpack(command)
+            if count == 1:
+                return OK, (self._ack_one, message_id, delivery)
+        return self._receipts(self._ack, queuecommands.decode_ack(command), None)
 
     @handles(Operation.ACK_WITH)
     def _prepare_ack_with(self, command: bytes) -> Prepared:
@@ -168,6 +183,22 @@ class QueueOperations:
 
     # --- deliveries
 
+    def lease_plain(self, command: bytes) -> Result | None:
+        """Perform a lease of one message that ends its request, if it is valid, does not wait, and
+        finds a plain message to which no limit applies. Otherwise do nothing, and return None."""
+        try:
+            name, wait_ms, over, (count, lease_ms, consumer, tells_sent) = (
+                self.decoded_lease(command))
+        except MalformedError:
+            return None
+        executor = self._executor
+        queue = executor.queues.by_name.get(name)
+        if (wait_ms or over or count != 1 or queue is None or not queue.ordinary
+                or not queue.messages or executor.withheld_each or executor.throttle.is_on):
+            return None
+        return self._deliveries.lease(name, queue, 1, executor.room, lease_ms, consumer,
+                                      tells_sent)[0]
+
     def _lease(self, name: bytes, what: tuple[int, int, bytes, bool]) -> Result:
         executor = self._executor
         queue = executor.queues.by_name.get(name)
@@ -186,14 +217,15 @@ class QueueOperations:
         executor.moves -= executor.leases.next_delivery - first
         return result
 
+    def _ack_one(self, message_id: int, delivery: int) -> Result:
+        lease = self._deliveries.held(message_id, delivery)
+        if lease is None:
+            return self._outcomes(bytearray((_STALE,)))
+        self._deliveries.acknowledge(lease)
+        return _ONE_DONE
+
     def _ack(self, receipts: list[tuple[int, int]], _: None) -> Result:
         held, acknowledge = self._deliveries.held, self._deliveries.acknowledge
-        if len(receipts) == 1:
-            lease = held(*receipts[0])
-            if lease is None:
-                return self._outcomes(bytearray((_STALE,)))
-            acknowledge(lease)
-            return _ONE_DONE
         outcomes = bytearray(len(receipts))
         for at, (message_id, delivery) in enumerate(receipts):
             lease = held(message_id, delivery)

@@ -38,6 +38,14 @@ class SortedSetTest(unittest.TestCase):
             names.merge([b"%06d" % number for number in run])
             self.check(names, [b"%06d" % number for number in sorted(present)])
 
+    def test_members_are_discarded_from_many_chunks_down_to_none(self):
+        names, left = SortedSet(), [b"%04d" % number for number in range(CHUNK_ITEMS_MAX + 20)]
+        names.add_rising(left)
+        for name in random.Random(1).sample(left, len(left)):
+            names.discard_member(name)
+            left.remove(name)
+            self.check(names, left)
+
     def test_twice_is_once(self):
         names = SortedSet()
         for name in (b"b", b"a", b"b", b"a", b"a"):
