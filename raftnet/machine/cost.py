@@ -67,6 +67,11 @@ _SEND, _ACK = int(Operation.SEND), int(Operation.ACK)
 # The size of a request with one ACK of one receipt. The 5 bytes are the operation and the count.
 _ONE_ACK_BYTES = REQUEST_HEAD_BYTES + _U32_BYTES + 5 + _RECEIPT_BYTES
 _ONE_ACK_WORK = _COMMAND_WORK + Operation.ACK.row.cost.weight
+# A request of two commands has these bytes from its count on, if the first is such an ACK.
+_TWO_WITH_ONE_ACK = Struct(">IIBI").pack(2, 5 + _RECEIPT_BYTES, _ACK, 1)
+LEASE_AFTER_ACK_AT = _ONE_ACK_BYTES + _U32_BYTES  # the offset of the second command
+SIMPLE_LEASES = select(lambda row: row.leases and row.cost.per is Per.READY)  # not RECEIVE
+_LEASE_COST = Operation.LEASE_WITH.row.cost  # the higher of the two
 # The operations that never take more work than their size suggests.
 SIMPLE = select(lambda row: row.cost.per is Per.BYTE)
 # The operations whose work follows from their length, and those that ask for a number of messages.
@@ -94,6 +99,10 @@ def guess(body: bytes, executor: Executor) -> int:
     # A fast path for a request with a single ACK, which consumers send for each job.
     if size == _ONE_ACK_BYTES and body[start + _U32_BYTES] == _ACK:
         return size + _ONE_ACK_WORK
+    if is_ack_and_lease(body):  # the lease may cost much more than the ACK
+        counter = _Counter(executor, work_limit=_WORK_OF_FULL_BATCH)
+        counter.add_counted(_LEASE_COST, body, LEASE_AFTER_ACK_AT, size)
+        return size + _ONE_ACK_WORK + _COMMAND_WORK + counter.work
     # The head's fourth field is the number of commands. It may be wrong, so cap it: each command
     # takes at least the 4 bytes of its length.
     command_count = min(REQUEST.unpack_from(body)[3], size // _U32_BYTES)
@@ -103,6 +112,20 @@ def guess(body: bytes, executor: Executor) -> int:
     if counter.only_plain_enqueues:  # these cost one unit for each byte
         return size
     return size + command_count * counter.work
+
+
+def is_ack_and_lease(body: bytes) -> bool:
+    """Return whether a REQUEST has an ACK of one receipt, then a lease, and nothing else. Busy
+    consumers and pools send this request for each message."""
+    lease_bytes = len(body) - LEASE_AFTER_ACK_AT
+    return (
+        body.startswith(_TWO_WITH_ONE_ACK, REQUEST_HEAD_BYTES - _U32_BYTES)
+        and lease_bytes > 1
+        and body[LEASE_AFTER_ACK_AT] in SIMPLE_LEASES
+        and _u32(body, _ONE_ACK_BYTES)[0] == lease_bytes
+        # The lease is long enough for its operation, its queue's name and its count.
+        and lease_bytes >= 2 + body[LEASE_AFTER_ACK_AT + 1] + _U32_BYTES
+    )
 
 
 def of_request(body: bytes, executor: Executor, enough: int) -> int:

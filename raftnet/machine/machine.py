@@ -16,6 +16,7 @@ one treats the commands that came with it as if it did not know them (versions.p
 of both versions agree. One that does not know the version stops at that very entry.
 """
 
+import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 from struct import Struct
@@ -24,7 +25,7 @@ from zlib import crc32
 
 from raftnet.config import MachineConfig, WireConfig
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError
-from raftnet.machine import bulkenqueue, cost
+from raftnet.machine import bulkenqueue, cost, lightrequests
 from raftnet.machine.clients import keptleases
 from raftnet.machine.clients.keptleases import Done
 from raftnet.machine.clients.sessions import Session
@@ -36,6 +37,7 @@ from raftnet.machine.operations import kvoperations
 from raftnet.machine.operations.handlers import (CANCELLED, EMPTY, MALFORMED, OK, UNKNOWN,
                                                  handlers_of)
 from raftnet.machine.operations.internal import InternalCommands
+from raftnet.machine.operations.queueoperations import ONE_ACK
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.sharding.operations import ShardOperations
 from raftnet.machine.versions import hide_newer
@@ -62,8 +64,11 @@ _NAME_FROM = _COMMAND_FROM + 2                          # behind operation and l
 _unpack_one_message = Struct(">II").unpack_from         # how many, and the size of the first
 _ONE_MESSAGE_BYTES = 8
 _ACK = int(Operation.ACK)
-_ONE_ACK = Struct(">BIQQ")                  # operation, number of receipts, message id, delivery
-_ONE_DONE = [(OK, queueresults.encode_outcomes_result(b"\0"))]
+_SEQUENCE_BYTES = 8                         # at the start of a reply
+# The rest of the reply to an ACK of one message.
+_ONE_DONE = requests.encode_reply_results(
+    0, [(OK, queueresults.encode_outcomes_result(b"\0"))])[_SEQUENCE_BYTES:]
+_LIGHT_OPERATIONS, _WAITS = lightrequests.OPERATIONS, lightrequests.WAITS
 _ENQUEUE_BYTE = bytes((Operation.ENQUEUE,))
 _PUT_BYTE = bytes((Operation.KV_PUT,))
 _REQUEST_WORK = 100                         # of any, beside its commands
@@ -105,6 +110,7 @@ class Machine(MachineState):
         self.unfinished: Applied | None = None
         self._rest: tuple[bytes, int] = b"", 0
         self._due_ms = 0            # nothing is due before this
+        self._work_left = 0         # that the running `_apply_batch` may still do
         self._config = machine_config
         self._message_bytes_max = wire_config.message_bytes_max
         self._state_version_max = operations.STATE_VERSION
@@ -246,10 +252,13 @@ class Machine(MachineState):
             if looks:
                 self._expire(applied)
             rest = _REQUESTS_FROM
+        self._work_left = sys.maxsize if work_max is None else work_max
         for stop in commands.ends_of(data, rest):
             reply = self._apply_short(data, rest + _LENGTH_BYTES, stop)
-            if reply is None:
-                looks = True
+            if reply is _WAITS:
+                reply = None
+            elif reply is None:
+                looks, work_left = True, self._work_left
                 body = data[rest + _LENGTH_BYTES:stop]
                 if self.state_version < self._state_version_max:
                     body = hide_newer(body, self.state_version)
@@ -259,16 +268,15 @@ class Machine(MachineState):
                     asked = _SIMPLE_WORK
                 else:
                     if work_max is not None and size > _LARGE_BYTES and (
-                            cost.of_request(body, executor, work_max) > work_max):
+                            cost.of_request(body, executor, work_left) > work_left):
                         return rest
                     if body[_COMMAND_FROM:_COMMAND_FROM + 1] == _ENQUEUE_BYTE:
                         runs = commands.decode_enqueues(body, REQUEST_HEAD_BYTES,
                                                         self._message_bytes_max)
-                    asked = 0 if work_max is None else self._work_of(body, runs, work_max)
-                if work_max is not None:
-                    work_max -= asked
-                    if work_max < 0:
-                        return rest
+                    asked = 0 if work_max is None else self._work_of(body, runs, work_left)
+                if asked > work_left:
+                    return rest
+                self._work_left = work_left - asked
                 reply = self._apply_request(body, runs, applied)
             applied.replies.append(reply)
             if executor.ended:
@@ -294,9 +302,9 @@ class Machine(MachineState):
         return found + _REQUEST_WORK
 
     def _apply_short(self, data: bytes, offset: int, stop: int) -> bytes | None:
-        """The reply to a request from `offset` to `stop` that is one command of a session in step:
-        an ENQUEUE of one message that nobody waits for, a DEQUEUE as the one before it, or an ACK
-        of one message that affects no other. None, and nothing was done, where it is anything else:
+        """The reply to a request from `offset` to `stop` of a session in step, if it is an ENQUEUE
+        of one message, a DEQUEUE as the one before it, an ACK of one message that affects no other,
+        or light (lightrequests.py). None, and nothing was done, where it is anything else:
         `_apply_request` does the same and more.
         A log of single requests is replayed at three times the speed.
         """
@@ -306,9 +314,10 @@ class Machine(MachineState):
         session_id, first, acknowledged, count, length, operation, name_bytes = _unpack_single(
             data, offset)
         session = self.sessions.by_id.get(session_id)
-        if (session is None or first != session.last + 1 or count != 1 or session.waiting
-                or name_at + length - 2 != stop):
+        if session is None or first != session.last + 1 or session.waiting:
             return None
+        if count != 1 or name_at + length - 2 != stop:
+            return self._apply_light(data, offset, stop) if operation in _LIGHT_OPERATIONS else None
         executor = self.executor
         if operation == _ENQUEUE:
             behind = name_at + name_bytes
@@ -324,7 +333,7 @@ class Machine(MachineState):
                     return None
                 queue = executor.queues.make(name)
             elif not queue.ordinary:
-                return None
+                return self._apply_light(data, offset, stop)
             message_id = executor.next_message_id
             executor.next_message_id = message_id + 1
             if queue.sent[-1] != executor.sent_ms:
@@ -341,14 +350,29 @@ class Machine(MachineState):
             if result is None:
                 return None
             reply = requests.encode_reply_results(first, [result])
-        elif operation == _ACK and length == _ONE_ACK.size:
-            _, receipts, message_id, delivery = _ONE_ACK.unpack_from(data, offset + _COMMAND_FROM)
+        elif operation == _ACK and length == ONE_ACK.size:
+            _, receipts, message_id, delivery = ONE_ACK.unpack_from(data, offset + _COMMAND_FROM)
             if receipts != 1 or not executor.deliveries.acknowledge_simple(message_id, delivery):
-                return None
-            reply = requests.encode_reply_results(first, _ONE_DONE)
+                return self._apply_light(data, offset, stop)
+            reply = first.to_bytes(_SEQUENCE_BYTES) + _ONE_DONE
         else:
-            return None
+            return self._apply_light(data, offset, stop) if operation in _LIGHT_OPERATIONS else None
         self.sessions.step(session_id, session, acknowledged, reply, self.time_ms)
+        return reply
+
+    def _apply_light(self, data: bytes, offset: int, stop: int) -> bytes | None:
+        """As `_apply_short`, which has checked the session, for a request that may be light."""
+        if (stop - offset > lightrequests.BYTES_MAX or self._work_left <= 0
+                or self.state_version < self._state_version_max):
+            return None
+        body = data[offset:stop]
+        if self.shards.number and self.shards.moved_reply(body):
+            return None
+        done = lightrequests.ack_and_lease(self, body) or lightrequests.perform(self, body)
+        if done is None:
+            return None
+        reply, work = done
+        self._work_left -= work
         return reply
 
     def _follow_version(self, entry: Entry) -> None:

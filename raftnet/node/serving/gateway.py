@@ -13,7 +13,7 @@ from typing import Protocol
 
 from raftnet.config import MIB, GatewayConfig, WireConfig
 from raftnet.errors import ErrorCode
-from raftnet.machine.cost import REPLY_BYTES, SIMPLE, guess
+from raftnet.machine.cost import REPLY_BYTES, SIMPLE, guess, is_ack_and_lease
 from raftnet.machine.machine import Applied, Machine
 from raftnet.node.serving.costly import CostlyRequests
 from raftnet.wire import commands, digests
@@ -277,7 +277,8 @@ class Gateway:
                 return True
             return self._answer_otherwise(waiter, newest, next_sequence, confirmed)
         reply_bytes = 0
-        if (waiter.growth > self.spare_bytes or count > 1 or size <= _OPERATION_AT
+        if (waiter.growth > self.spare_bytes or count > 1 and not is_ack_and_lease(body)
+                or size <= _OPERATION_AT
                 or body[_OPERATION_AT] in _ALWAYS_WEIGHED) and self.gate is not None:
             reply_bytes = self.gate.admits(waiter, body)
             if reply_bytes is None:
