@@ -18,6 +18,7 @@ from typing import NamedTuple
 from raftnet.client import Client
 from raftnet.errors import RaftnetError
 from tools.measure.benchload import Load
+from tools.measure.countconsumers import CYCLES, ConsumerLoad
 from tools.measure.countsteps import LeaderChangedError, MeasuredCluster
 from tools.measure.counttrace import NoTraceError, Trace
 from tools.processes import HOST, free_ports, own_environment
@@ -27,7 +28,8 @@ Figures = dict[str, float]
 
 class Series(NamedTuple):
     """Operations as benchworks.py has them. In a round each client sends what it may at once,
-    and the next one begins when all is answered."""
+    and the next one begins when all is answered. If countconsumers.py has a cycle with the series'
+    name, a round is that cycle instead."""
 
     name: str
     title: str
@@ -43,7 +45,13 @@ SERIES = (
     Series("enqueue-pipelined", "enqueue, 250 pipelined", "enq", 1, 250, 10),
     Series("enqueue-dequeue", "alternating enqueue, dequeue", "enq-deq", 1, 1, 30),
     Series("put", "key put, one client", "put", 1, 1, 30),
+    Series("lease-ack", "enqueue, lease with its ack", "enq", 64, 1, 2),
+    Series("consume", "consume(), backlog", "enq", 64, 1, 1),
+    Series("consume-waiting", "consume(), waiting", "enq", 64, 1, 2),
+    Series("pool", "pool's job, backlog", "enq", 64, 1, 4),
+    Series("pool-waiting", "pool's job, waiting", "enq", 64, 1, 2),
 )
+_SINGLE_ENQUEUES = SERIES[0]
 CLIENT_OPERATIONS = {
     "enqueue": "Client: enqueue",
     "dequeue": "Client: dequeue",
@@ -170,7 +178,7 @@ def measure_cpu(checkout: str) -> Figures:
                 )
                 figures[f"client.{name}.cpu_us"] = least / _CLIENT_CPU_COUNT * 1e6
         for series in SERIES:
-            short = series._replace(rounds=series.rounds // _CPU_RUNS)
+            short = series._replace(rounds=max(1, series.rounds // _CPU_RUNS))
             runs, operations = _run_parts(cluster, short, _CPU_RUNS)
             figures[f"nodes.{series.name}.cpu_us"] = (
                 1e6
@@ -191,7 +199,8 @@ def measure_cpu(checkout: str) -> Figures:
 @contextlib.contextmanager
 def _load(cluster: MeasuredCluster, series: Series) -> Iterator[Load]:
     """The clients of a series, connected to the leader; they have sent nothing yet."""
-    load = Load(
+    make_load = ConsumerLoad if series.name in CYCLES else Load
+    load = make_load(
         cluster.endpoint,
         argparse.Namespace(
             work=series.work,
@@ -228,22 +237,43 @@ def _run_parts(
     operations one has."""
     cluster.free()
     with _load(cluster, series) as load:
-        is_single = series.clients * series.outstanding == 1
-        for _ in range(_QUICK_ROUNDS if is_single else _LARGE_ROUNDS):
-            cluster.serve(load)
+        _warm_disks(cluster, series, load)
         cluster.idle(_QUIET_S)
         for _ in range(_WARM_ROUNDS):  # with what nodes do at the first request in a while
-            cluster.serve(load)
+            _run_round(cluster, series, load)
         load.reset()
         cluster.mark(f"mark {series.name}")
         counts = []
         for _ in range(parts):
             for _ in range(series.rounds):
-                cluster.serve(load)
+                _run_round(cluster, series, load)
             counts.append(cluster.mark("mark end"))
         if load.errors or load.empty:
             raise RaftnetError(f"{series.title}: {load.errors + load.empty} requests failed")
-        return counts, load.operations // parts
+        operations = load.operations // parts
+        if isinstance(load, ConsumerLoad):
+            load.finish(cluster.serve)
+        return counts, operations
+
+
+def _warm_disks(cluster: MeasuredCluster, series: Series, load: Load) -> None:
+    """Write until the nodes have forgotten any slow sync."""
+    if series.name in CYCLES:  # its entries are small, and single enqueues are the quickest such
+        with _load(cluster, _SINGLE_ENQUEUES) as enqueues:
+            _warm_disks(cluster, _SINGLE_ENQUEUES, enqueues)
+        return
+    is_single = series.clients * series.outstanding == 1
+    for _ in range(_QUICK_ROUNDS if is_single else _LARGE_ROUNDS):
+        cluster.serve(load)
+
+
+def _run_round(cluster: MeasuredCluster, series: Series, load: Load) -> None:
+    if not isinstance(load, ConsumerLoad):
+        cluster.serve(load)
+        return
+    for step in CYCLES[series.name]:
+        load.step = step
+        cluster.serve(load, step.waits)
 
 
 def _change_members(cluster: MeasuredCluster) -> set[str]:

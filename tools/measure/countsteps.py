@@ -140,9 +140,9 @@ class MeasuredCluster(LocalCluster):
             turned, left_s = self._round(step)
             passed += step
 
-    def serve(self, load: Load) -> None:
+    def serve(self, load: Load, waits: bool = False) -> None:
         """Let each client send what it may, at once, and have turns until all of it is answered
-        and no node has anything left to do."""
+        and no node has anything left to do. With `waits`, no answers are expected."""
         load.draining = False
         for client in load.clients:
             client.fill()
@@ -155,7 +155,7 @@ class MeasuredCluster(LocalCluster):
                 key.data.on_events(events)
             if turned:
                 stalled = 0
-            elif not any(client.outstanding for client in load.clients):
+            elif waits or not any(client.outstanding for client in load.clients):
                 return
             else:
                 stalled += 1
