@@ -13,7 +13,8 @@ import time
 import unittest
 from unittest import mock
 
-import raftnet.client.aio.client  # noqa: F401  # or each forked contender would import it
+import raftnet.cli.supervision.holder  # or each forked contender would import these two
+import raftnet.client.aio.client  # noqa: F401
 from raftnet.client import Client
 from raftnet.localcluster import processes
 from tests.locks import contender, endless_turn_node
@@ -24,7 +25,7 @@ WAIT_S = 120.0  # only a guard against hanging
 BLOCKING, ASYNCIO, COMMAND = KINDS = ("blocking", "asyncio", "command")
 LIBRARIES = (BLOCKING, ASYNCIO)
 NEVER_EXPIRES_S = 3600
-GAP_S = 0.25  # between waiters that will lose their places; a quiet machine restores this order
+GAP_S = 0.25  # between waiters that will lose their places; enough to restore their order
 # The command of `raftnet lock` prints what contender.py does, and ends when its stdin ends.
 _SCRIPT = "echo now acquired $RAFTNET_LOCK_NUMBER; read line; exit 0"
 

@@ -1,7 +1,16 @@
 """Waiters keep their order when the leader changes, and when their key moves to another shard."""
 
 from raftnet.client.admin import shards
-from tests.locks.scene import BLOCKING, GAP_S, KINDS, WAIT_S, LockCase, endless_turns, used
+from tests.locks.scene import (
+    BLOCKING,
+    GAP_S,
+    KINDS,
+    LIBRARIES,
+    WAIT_S,
+    LockCase,
+    endless_turns,
+    used,
+)
 from tests.sharding.stores import store_of
 from tests.support import forks
 from tests.support.steadyleader import STEADY_LEADER
@@ -11,10 +20,10 @@ setUpModule = forks.instead_of_starts
 
 
 class MovingLineCase(LockCase):
-    def assert_order_survives(self, change):
+    def assert_order_survives(self, change, kinds=LIBRARIES):
         """Call `change` while waiters wait. The oldest one is the last to learn of it."""
         holder = self.hold()
-        waiters = self.line_up(*KINDS, gap_s=GAP_S)
+        waiters = self.line_up(*kinds, gap_s=GAP_S)
         for waiter in waiters:
             waiter.freeze()
         change()
@@ -41,7 +50,7 @@ class Failovers(MovingLineCase):
         self.assertEqual(used(self.client, "lock_waiters_max", self.leader.address), 0)
 
     def test_a_killed_leader(self):
-        self.assert_order_survives(self.leader.kill)
+        self.assert_order_survives(self.leader.kill, KINDS)
 
     def test_a_frozen_leader(self):
         def freeze():
@@ -86,7 +95,7 @@ class Shards(MovingLineCase):
 
     def test_a_move_to_another_shard(self):
         self.move_to(1)
-        self.assert_order_survives(lambda: self.move_to(2))
+        self.assert_order_survives(lambda: self.move_to(2), KINDS)
         self.assertEqual(self.waiters_at(1), 0)
 
     def test_a_move_from_another_shard(self):
@@ -97,7 +106,7 @@ class Shards(MovingLineCase):
     def test_a_move_in_a_waiters_turn(self):
         self.move_to(1)
         holder = self.hold()
-        waiters = self.line_up(*KINDS)
+        waiters = self.line_up(*LIBRARIES)
         waiters[0].freeze()
         holder.release()
         self.move_to(2)

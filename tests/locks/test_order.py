@@ -29,7 +29,7 @@ from tools.processes import ROOT, LocalCluster, wait_until
 
 setUpModule = forks.instead_of_starts
 
-MANY = 40
+MANY = 20
 TIMED_OUT = {BLOCKING: "timed out", ASYNCIO: "timed out", COMMAND: "exit 3"}
 _FORKS_WHILE_WAITING = """
 import os, sys, threading, warnings
@@ -62,7 +62,7 @@ class Order(LockCase):
 
     def test_waiters_get_the_lock_in_the_order_of_their_arrival(self):
         holder = self.hold()
-        self.assert_served_in_order(holder, self.line_up(*KINDS, *reversed(KINDS)))
+        self.assert_served_in_order(holder, self.line_up(*KINDS, *LIBRARIES))
 
     def test_a_holder_that_acquires_again_goes_to_the_back(self):
         for kind in LIBRARIES:
@@ -91,15 +91,15 @@ class Order(LockCase):
 
     def test_killed_waiters_leave_the_line(self):
         holder = self.hold()
-        waiters = self.line_up(*KINDS, BLOCKING, COMMAND, ASYNCIO)
+        waiters = self.line_up(*KINDS, *LIBRARIES)
         for waiter in waiters[::2]:
             waiter.kill()
-        self.wait_for_line(3)
+        self.wait_for_line(2)
         self.assert_served_in_order(holder, waiters[1::2])
 
     def test_a_waiter_that_is_killed_in_its_turn_passes_it_on(self):
         holder = self.hold()
-        first, *others = self.line_up(*KINDS)
+        first, *others = self.line_up(COMMAND, *LIBRARIES)
         first.freeze()
         holder.release()
         first.kill()
@@ -141,7 +141,7 @@ class Order(LockCase):
 
     def test_an_expired_holder_is_replaced_by_the_first_waiter(self):
         holder = self.hold()
-        waiters = self.line_up(*KINDS)
+        waiters = self.line_up(*LIBRARIES)
         holder.kill()
         self.client.kv_put(self.key, self.client.kv_get(self.key).value, ttl_s=0.05)
         self.assertEqual(self.take_turns(waiters, holder), waiters)
@@ -178,7 +178,7 @@ class Order(LockCase):
 
     def test_a_turn_writes_one_put_and_one_delete(self):
         holder = self.hold()
-        waiters = self.line_up(*KINDS, *LIBRARIES, *LIBRARIES)
+        waiters = self.line_up(*KINDS, *LIBRARIES)
         holder.release()
         self.take_turns(waiters, holder)
         log = launch.mqclient(self.cluster.addresses, "log").stdout

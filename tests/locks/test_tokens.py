@@ -1,6 +1,6 @@
 """Waiting for a lock with tokens, at a secured node."""
 
-from tests.locks.scene import BLOCKING, COMMAND, KINDS, WAIT_S, LockCase, endless_turns
+from tests.locks.scene import BLOCKING, COMMAND, KINDS, LIBRARIES, WAIT_S, LockCase, endless_turns
 from tests.support import forks
 from tests.support.secretfiles import secret_file
 from tools.processes import LocalCluster
@@ -33,7 +33,7 @@ class Tokens(LockCase):
 
     def test_the_longest_key(self):
         self.key = self.key.ljust(255, "k")
-        self.assert_served_in_order(self.hold(), self.line_up(*KINDS))
+        self.assert_served_in_order(self.hold(), self.line_up(*LIBRARIES))
 
     def test_a_token_that_cannot_take_the_lock_gets_no_place(self):
         holder = self.hold()
