@@ -7,6 +7,7 @@ message is evicted. An enqueue adds all of its messages or none, so after a refu
 be tried one by one.
 """
 
+from raftnet.machine.contents.queue import Queue
 from raftnet.machine.executor import Executor
 from raftnet.machine.operations.handlers import OK
 from raftnet.wire import alikeenqueues, commands, queueresults
@@ -47,17 +48,22 @@ def enqueue_with(executor: Executor, body: bytes, offset: int, count: int) -> li
     return queueresults.split_enqueue_with_result(payload)
 
 
+def has_side_effects(queue: Queue | None) -> bool:
+    """Return whether an enqueue could serve a waiting consumer, copy messages to the subscribers of
+    a topic, or evict messages. None stands for a queue that does not exist."""
+    if queue is None:
+        return False
+    may_evict = queue.settings is not None and queue.settings.overflow
+    return bool(queue.waiters or queue.subscribers or may_evict)
+
+
 def _perform(executor: Executor, name: bytes, command: bytes) -> bytes | None:
     """Execute the combined enqueue, and return the payload of its result.
 
     Returns None, with nothing enqueued, if the command could have side effects or is refused.
     """
-    queue = executor.queues.by_name.get(name)
-    if queue is not None:
-        if queue.waiters or queue.subscribers:  # a queue with subscribers is a topic
-            return None
-        if queue.settings is not None and queue.settings.overflow:  # it evicts when it is full
-            return None
+    if has_side_effects(executor.queues.by_name.get(name)):
+        return None
     executor.begin_request()
     status, payload = executor.perform(command)
     if status != OK:

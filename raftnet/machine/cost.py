@@ -21,6 +21,7 @@ says how each operation is counted.
 from struct import Struct
 from struct import error as StructError
 
+from raftnet.machine import bulkenqueue
 from raftnet.machine.contents.message import Message
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.executor import Executor
@@ -35,6 +36,7 @@ OF_A_MS = 25_000  # the work that takes one millisecond
 _COMMAND_WORK = 250  # any command
 _ENQUEUE_BASE_WORK = 60  # instead of _COMMAND_WORK: consecutive plain ENQUEUEs to one queue
 _ORDINARY_DEQUEUE_WORK = 80  # instead of _COMMAND_WORK: a DEQUEUE from an ordinary queue
+_JOINED_WORK = 30  # instead of _COMMAND_WORK: an enqueue that is executed together with others
 _PLAIN_WORK = 5  # a plain message that is added to an ordinary queue
 _NON_PLAIN_WORK = 75  # a message that is not plain, or whose queue is not ordinary
 _DEDUPLICATED_WORK = 125  # a message that may have a deduplication id
@@ -111,6 +113,8 @@ def guess(body: bytes, executor: Executor) -> int:
     counter.add(body, start, first_command_end)
     if counter.only_plain_enqueues:  # these cost one unit for each byte
         return size
+    if command_count > 1 and (work := _joined_work(body, executor)):
+        return size + work
     return size + command_count * counter.work
 
 
@@ -135,15 +139,14 @@ def of_request(body: bytes, executor: Executor, enough: int) -> int:
     size = len(body) - REQUEST_HEAD_BYTES
     repeats = 1  # if all commands cost the same, count only the first, and multiply
     if size >= _REPEATED_BYTES_MIN:
-        repeats = _repeat_count(body, executor)
-    end = len(body)
-    if repeats > 1:
-        end = REQUEST_HEAD_BYTES + _U32_BYTES + _u32(body, REQUEST_HEAD_BYTES)[0]
-    counter.add(body, REQUEST_HEAD_BYTES, end)
+        if work := _joined_work(body, executor):
+            return work
+        repeats = _repeat_count(body)
+    counter.add(body, REQUEST_HEAD_BYTES, REQUEST_HEAD_BYTES + size // repeats)
     return counter.work * repeats
 
 
-def _repeat_count(body: bytes, executor: Executor) -> int:
+def _repeat_count(body: bytes) -> int:
     """Return the number of commands in a REQUEST if all cost the same as the first, or else 1.
 
     This spares the caller from counting them one by one, which can take as long as executing them.
@@ -151,14 +154,10 @@ def _repeat_count(body: bytes, executor: Executor) -> int:
     start = REQUEST_HEAD_BYTES
     size = len(body) - REQUEST_HEAD_BYTES
     command_bytes = _U32_BYTES + _u32(body, start)[0]
-    if not _U32_BYTES < command_bytes < size:
-        return 1  # the first command is empty, or no other follows
-    operation = body[start + _U32_BYTES]
-    if operation in _ENQUEUES:
-        return _stream_count(body, executor)
-    if size % command_bytes:
-        return 1  # the commands differ in length
+    if size % command_bytes or command_bytes == _U32_BYTES:
+        return 1  # the commands differ in length, or the first one is empty
     count = size // command_bytes
+    operation = body[start + _U32_BYTES]
     if operation in _OPERATIONS_WITH_MESSAGE_COUNT:
         # The work of a command such as DEQUEUE depends on its queue and on how many messages it
         # asks for, so the commands must be identical.
@@ -175,16 +174,27 @@ def _repeat_count(body: bytes, executor: Executor) -> int:
     return 1
 
 
-def _stream_count(body: bytes, executor: Executor) -> int:
-    """Return `_repeat_count` for a REQUEST that begins with an enqueue. Those of a stream cost the
-    same whatever their lengths, unless they can evict messages, also from a topic's subscribers."""
-    if len(body) > _STREAM_BYTES_MAX:
-        return 1
+def _joined_work(body: bytes, executor: Executor) -> int:
+    """Return the work of a stream's REQUEST whose enqueues will be executed as one
+    (bulkenqueue.py), or 0 for any other request."""
+    operation = body[REQUEST_HEAD_BYTES + _U32_BYTES]
+    if operation not in _ENQUEUES or len(body) > _STREAM_BYTES_MAX:
+        return 0
     name, count = alikeenqueues.count_alike(body, REQUEST_HEAD_BYTES)
     queue = executor.queues.by_name.get(name)
-    if queue is not None and (queue.subscribers or (queue.settings and queue.settings.overflow)):
-        return 1
-    return max(count, 1)
+    is_plain = operation == _ENQUEUE and (queue is None or queue.ordinary)  # a still shorter path
+    if count < 2 or is_plain or bulkenqueue.has_side_effects(queue):
+        return 0
+    return 2 * _COMMAND_WORK + count * (_JOINED_WORK + _message_work(operation))
+
+
+def _message_work(operation: int) -> int:
+    """Return the work for each message of an enqueue that misses the fast path."""
+    if operation == _ENQUEUE_WITH:
+        return _DEDUPLICATED_WORK
+    if operation == _ENQUEUE:
+        return _NON_PLAIN_WORK
+    return _DEDUPLICATED_WORK + _TAGS_WORK
 
 
 def of_read(command: bytes, executor: Executor) -> int:
@@ -484,12 +494,7 @@ class _Counter:
             return
 
         self.only_plain_enqueues = False
-        if operation == _ENQUEUE_WITH:
-            per_message = _DEDUPLICATED_WORK
-        elif operation == _ENQUEUE:
-            per_message = _NON_PLAIN_WORK
-        else:
-            per_message = _DEDUPLICATED_WORK + _TAGS_WORK
+        per_message = _message_work(operation)
         # This misses the fast path, so add the difference between the two amounts of base work. For
         # an ENQUEUE, `add` has counted only the lower one.
         self.work += _COMMAND_WORK - _ENQUEUE_BASE_WORK + per_message * count

@@ -328,14 +328,17 @@ class TestCount(WorkCase):
             self.assertEqual(self.count(*pieces), 500 * self.count(pieces[0]))
             self.assertLess(count_bytecodes(functools.partial(self.count, *pieces)), 1_000)
 
-    def test_a_stream_counts_the_sum_of_its_commands(self) -> None:
-        for name in (b"q", b"new", b"ttl", b"full"):
-            pieces = [
-                queuecommands.encode_enqueue_with(name, [b"m" * size], 1) for size in range(200)
-            ]
-            self.assertEqual(self.count(*pieces), sum(map(self.count, pieces)), name)
-            pieces.append(queuecommands.encode_enqueue_with(name, [b"m"] * 100, 1))
-            self.assertEqual(self.count(*pieces), sum(map(self.count, pieces)), name)
+    def test_a_stream_counts_less_only_if_it_is_executed_as_one_enqueue(self) -> None:
+        def stream(name: bytes) -> list[bytes]:
+            return [queuecommands.encode_enqueue_with(name, [b"m" * n], 1) for n in range(200)]
+
+        for name in (b"q", b"new", b"ttl"):
+            batch = self.count(queuecommands.encode_enqueue_with(name, [b"m"] * 200, 1))
+            self.assertTrue(batch < self.count(*stream(name)) < 1.5 * batch, name)
+            self.assertEqual(self.guess(*stream(name)), self.count(*stream(name)))
+        batch = queuecommands.encode_enqueue_with(b"q", [b"m"] * 100, 1)
+        for pieces in (stream(b"full"), [*stream(b"q"), batch], stream(b"q") + stream(b"r")):
+            self.assertEqual(self.count(*pieces), sum(map(self.count, pieces)))
 
     def test_a_stream_is_counted_at_once(self) -> None:
         pieces = [queuecommands.encode_enqueue_with(b"q", [b"m"], 1)] * 200
