@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Never, Protocol, Self
 
 from raftnet.client import Client, Job, JobProgress
+from raftnet.client.values.results import read_result
 from raftnet.client.values.times import Time
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.headers import Source
@@ -161,6 +162,10 @@ class TaskJob[Result]:
         """False if the job's task belongs to an app with typed=False."""
         return self._signature is None or self._signature.is_typed
 
+    @property
+    def _app_connection(self) -> Connection:
+        return self._app.connection
+
     def _declaring_app(self, signature: Signature) -> Connected:
         """Return the app of the job's task. One app may enqueue the task of another."""
         candidates = [self._app, *apps]
@@ -190,6 +195,12 @@ class TaskJob[Result]:
         if self._signature is None:
             return data
         return self._signature.decode_result(data)
+
+    def _decode_stored(self, stored: bytes) -> Any:
+        """Decode the stored bytes of the result, as `result` does."""
+        if self._signature is None:
+            return read_result(stored)
+        return self._signature.decode_result(read_result(stored, parse_float))
 
     def _decode_progress(self, progress: JobProgress) -> JobProgress:
         if not self._is_typed:

@@ -12,11 +12,9 @@ from raftnet.client.calls.results import wait_for
 from raftnet.client.running import perform
 from raftnet.client.values.arguments import flag, several, wrong_type
 from raftnet.client.values.checks import check_ids, queue_name
-from raftnet.client.values.results import read_result
 from raftnet.client.values.times import Time
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.job import TaskJob, check_wait
-from raftnet.tasks.serialization.scalars import parse_float
 
 
 class ManyResults:
@@ -28,7 +26,9 @@ class ManyResults:
         self._jobs = list(several(jobs, "jobs"))
         for job in self._jobs:
             if not isinstance(job, TaskJob):
-                raise wrong_type("each job", "the result of enqueue() or task.job(id)", job)
+                raise wrong_type(
+                    "each item of jobs", "the result of enqueue() or task.job(id)", job
+                )
         check_ids([job.id for job in self._jobs])
         check_wait(method, timeout_s, {})
         self._deadline = deadline_after(timeout_s)
@@ -67,7 +67,7 @@ class ManyResults:
         """Group the jobs, because each app may have its own cluster."""
         positions = defaultdict(list)
         for position, job in enumerate(self._jobs):
-            positions[job._app.connection].append(position)
+            positions[job._app_connection].append(position)
         return positions
 
     def _read(self, positions: list[int], client: Client) -> list[bytes | JobError]:
@@ -79,10 +79,7 @@ class ManyResults:
 
     def _decode(self, positions: list[int], found: list[bytes | JobError]) -> None:
         for position, data in zip(positions, found, strict=True):
-            signature = self._jobs[position]._signature
             if isinstance(data, JobError):
                 self._results[position] = data
-            elif signature is None:
-                self._results[position] = read_result(data)
             else:
-                self._results[position] = signature.decode_result(read_result(data, parse_float))
+                self._results[position] = self._jobs[position]._decode_stored(data)

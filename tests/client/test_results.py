@@ -80,11 +80,11 @@ class ResultsTest(unittest.TestCase):
 
     def test_many_results_share_one_timeout(self):
         ids = self.queue.enqueue_batch([""] * 40, keep_s=60)
-        last = self.queue.lease(60, 40)[-1]
+        last_receipt = self.queue.lease(60, 40)[-1].receipt
         wait = jobs.JobBase._outcome_by
 
         def finish_the_last_job_and_wait(job, deadline):
-            yield leases.ack([last.receipt])
+            yield leases.ack([last_receipt])
             return (yield from wait(job, deadline))
 
         with mock.patch.object(

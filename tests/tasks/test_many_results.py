@@ -70,7 +70,8 @@ class QueueTest(unittest.TestCase):
     def test_invalid_arguments(self):
         for text, arguments in (
             ("must be a list", [7]),
-            ("positive integer", [["7"]]),
+            ("a job or its id", [["7"]]),
+            ("positive integer", [[0]]),
             ("another queue", [[self.client.queue("other").submit("a")]]),
             ("timeout_s", [[1], -1]),
         ):

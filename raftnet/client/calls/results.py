@@ -13,7 +13,7 @@ from raftnet.client.calls import keys
 from raftnet.client.calls.jobs import JobBase, deadline_after, job_error
 from raftnet.client.calls.steps import Steps
 from raftnet.client.core.clocks import clock
-from raftnet.client.values.arguments import check_callback, flag, several
+from raftnet.client.values.arguments import check_callback, flag, several, wrong_type
 from raftnet.client.values.checks import check_ids
 from raftnet.client.values.results import JobOutcome, ParseFloat, read_result
 from raftnet.client.values.times import Time
@@ -49,8 +49,10 @@ def of_queue(
 
 
 def _id_of(job: JobBase | int, client: Any, queue: bytes) -> int:
-    if not isinstance(job, JobBase):
+    if isinstance(job, int):
         return job
+    if not isinstance(job, JobBase):
+        raise wrong_type("each item of jobs", "a job or its id", job)
     if job._queue_bytes != queue or job._client is not client:
         raise MalformedError(
             f"{job!r} belongs to another queue or client: call results() on the queue that "
