@@ -27,7 +27,7 @@ TTL_S = 2.0
 ROUND = "acquire work release"
 LAST_ROUNDS = 5  # for each contender, after the last fault
 # A contender whose lock has expired, or whose cluster is slow, may print these.
-EXPECTED = ("timed out", "interrupted", "not held", "StateRefusedError: ", "LockError: ttl_s")
+EXPECTED = ("interrupted", "not held", "StateRefusedError: ", "LockError: ttl_s")
 
 
 class RandomFaults(LockCase):
@@ -43,7 +43,7 @@ class RandomFaults(LockCase):
         self.random = random.Random(self.seed)
         self.acquired_at = {}  # by fencing number
         self.held_until = {}
-        self.turns = collections.Counter()  # by contender
+        self.turns = collections.Counter()  # by contender, including the waits that timed out
         self.contenders = [self.new_contender() for _ in range(CONTENDERS)]
         faults = [getattr(self, name) for name in dir(self) if name.startswith("fault_of_")]
         for _ in range(self.fault_count):
@@ -79,6 +79,8 @@ class RandomFaults(LockCase):
             case ["acquired", number]:
                 self.assertNotIn(int(number), self.acquired_at)
                 self.acquired_at[int(number)] = contender.said_at
+                self.turns[contender] += 1
+            case ["timed", "out"]:  # a short `wait_s` may never be enough to reach the front
                 self.turns[contender] += 1
             case ["held", number, at]:
                 self.held_until[int(number)] = float(at)

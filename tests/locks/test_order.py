@@ -272,18 +272,19 @@ class OneClient(LockCase):
 
     def test_a_command_does_not_wait_behind_its_own_put(self):
         take = LockClaim.take
+        numbers = []
 
         def lose_the_first_reply(claim, state):
             is_taken = yield from take(claim, state)
-            if patched.call_count == 1:
+            numbers.append(claim.number)
+            if len(numbers) == 1:
                 raise NoAnswerError("the reply was lost", True)
             return is_taken
 
-        lock = CommandLock(self.client, self.key, NEVER_EXPIRES_S, WAIT_S, self.fail)
-        with mock.patch.object(
-            LockClaim, "take", autospec=True, side_effect=lose_the_first_reply
-        ) as patched:
+        lock = CommandLock(self.client, self.key, WAIT_S, None, self.fail)
+        with mock.patch.object(LockClaim, "take", lose_the_first_reply):
             self.assertTrue(lock.acquire())
+        self.assertEqual(lock.number, numbers[0])
         lock.release()
         self.assertTrue(lock.lost.wait(WAIT_S))  # its watch has ended
         self.assert_nothing_remains()
