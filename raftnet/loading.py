@@ -10,6 +10,8 @@ import sys
 import types
 from collections.abc import Iterator
 
+_deferring: set[str] = set()  # the names of the modules with deferred imports
+
 
 @contextlib.contextmanager
 def permanent_objects() -> Iterator[None]:
@@ -50,7 +52,7 @@ def load_deferred_imports() -> None:
     if sys.version_info >= (3, 15) and are_imports_deferred():
         sys.set_lazy_imports("normal")
         sys.set_lazy_imports_filter(None)
-        for name in list(sys.modules):  # a module that is loaded from now on defers nothing
+        for name in sorted(_deferring):
             # A missing file of raftnet must stop the command now, before it has begun.
             resolve_lazy_names(name, must_succeed=name.startswith("raftnet."))
 
@@ -71,7 +73,10 @@ def resolve_lazy_names(module_name: str, must_succeed: bool = False) -> None:
 
 
 def _may_defer(importer: str | None, _imported: str, _names: tuple[str, ...] | None) -> bool:
-    return _is_own_or_standard(importer or "")
+    if importer is None or not _is_own_or_standard(importer):
+        return False
+    _deferring.add(importer)
+    return True
 
 
 def _is_own_or_standard(module_name: str) -> bool:

@@ -16,8 +16,16 @@ NAMES = frozenset({
 })
 # fmt: on
 _WAITING_OPTIONS = ("follow", "wait", "set")
+_WAITING_WORDS = {"-", *(f"--{option}" for option in _WAITING_OPTIONS)}
 _TIMEOUT_MIN_S = 1.0  # late imports would use up a noticeable part of a shorter timeout
 _TIMEOUT_MAX_S = 120.0  # the default on a slow network
+
+
+def may_be_short(argv: list[str]) -> bool:
+    """Guess from the unparsed words whether the command is short. A wrong guess only costs time."""
+    if _WAITING_WORDS.intersection(argv):
+        return False
+    return any(name.split()[0] in argv for name in NAMES)
 
 
 def is_short(arguments: argparse.Namespace) -> bool:

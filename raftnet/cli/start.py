@@ -25,6 +25,8 @@ def run_program(argv: list[str]) -> int:
             loading.defer_imports()
             from raftnet.cli import commandline, shortcommands
 
+            if not shortcommands.may_be_short(argv):  # this costs less before parsing than after
+                loading.load_deferred_imports()
             parser, steps, parsed = commandline.parse(argv)
             if all(map(shortcommands.is_short, parsed)):
                 gc.set_threshold(_SHORT_COMMAND_OBJECTS)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from raftnet.cli import commandline, shortcommands
 from tests.cli.commandlines import ROOT, CommandLineCase
+from tests.thorough import only_thorough
 from tools.processes import LocalCluster, own_environment
 
 needs_lazy_imports = unittest.skipIf(sys.version_info < (3, 15), "needs Python 3.15")
@@ -95,7 +96,7 @@ def report():
     lazy = [
         name
         for name, module in sys.modules.items()
-        if name.startswith("raftnet.") or name in ("argparse", "typing")
+        if name.startswith("raftnet.") or name == "re"
         if types.LazyImportType in map(type, vars(module).values())
     ]
     print((list(sys.modules), lazy, sys.get_lazy_imports()), file=sys.stderr)
@@ -127,6 +128,7 @@ class Choice(unittest.TestCase):
         commands = [parsed(line) for line, _, _ in SESSION]
         self.assertEqual({each.command.name for each in commands}, shortcommands.NAMES)
         self.assertTrue(all(map(shortcommands.is_short, commands)))
+        self.assertTrue(all(shortcommands.may_be_short(each.typed) for each in commands))
 
     def test_a_command_that_may_wait_is_not_short(self):
         for line in LONG_COMMANDS:
@@ -152,9 +154,9 @@ class Processes(CommandLineCase):
             check=False,
         )
 
-    def report_of(self, line, **variables):
+    def report_of(self, line):
         """Return the loaded modules, those with lazy names, and the mode of imports at exit."""
-        done = self.run_line(line, REPORT_AT_EXIT, **variables)
+        done = self.run_line(line, REPORT_AT_EXIT)
         self.assertEqual(done.returncode, 0, done.stderr)
         return ast.literal_eval(done.stderr.splitlines()[-1])
 
@@ -176,12 +178,14 @@ class Processes(CommandLineCase):
                 self.assertLessEqual(len(modules), ALL_MODULES_MAX, modules)
 
     def test_a_long_command_leaves_no_import_for_later(self):
-        _, lazy, mode = self.report_of("enqueue -", PYTHON_LAZY_IMPORTS="all")
-        self.assertEqual((lazy, mode), ([], "normal"))
+        for line in "enqueue -", "size --timeout 1h":  # only parsing reveals the second one
+            _, lazy, mode = self.report_of(line)
+            self.assertEqual((lazy, mode), ([], "normal"), line)
 
+    @only_thorough
     def test_a_long_command_does_not_begin_if_a_module_is_missing(self):
         missing = "import sys; sys.modules['raftnet.client.locks'] = None"
-        done = self.run_line("enqueue -", missing)
+        done = self.run_line("size --timeout 1h", missing)
         self.assertIn("ModuleNotFoundError: import of raftnet.client.locks", done.stderr)
 
     def test_the_imports_of_other_packages_are_not_deferred(self):
@@ -191,6 +195,7 @@ class Processes(CommandLineCase):
         hook = "import atexit; atexit.register(__import__, 'hook')"
         self.assertEqual(self.run_line("size", hook, PYTHONPATH=folder).stdout[-7:], "loaded\n")
 
+    @only_thorough
     def test_ctrl_c_during_an_import(self):
         for module, advice in {
             "raftnet.cli.parsers": "",
