@@ -236,8 +236,16 @@ def _run_parts(
     """The series so many times without a break: for each the counts of each node, and how many
     operations one has."""
     cluster.free()
-    with _load(cluster, series) as load:
-        _warm_disks(cluster, series, load)
+    with contextlib.ExitStack() as stack:
+        # A cycle has small entries, and single enqueues are the quickest way to write many such.
+        # They connect first: a free leader that accepts many clients could miss its heartbeats.
+        warming = _SINGLE_ENQUEUES if series.name in CYCLES else series
+        load = warming_load = stack.enter_context(_load(cluster, warming))
+        if series is not warming:
+            load = stack.enter_context(_load(cluster, series))
+        is_single = warming.clients * warming.outstanding == 1
+        for _ in range(_QUICK_ROUNDS if is_single else _LARGE_ROUNDS):
+            cluster.serve(warming_load)
         cluster.idle(_QUIET_S)
         for _ in range(_WARM_ROUNDS):  # with what nodes do at the first request in a while
             _run_round(cluster, series, load)
@@ -254,17 +262,6 @@ def _run_parts(
         if isinstance(load, ConsumerLoad):
             load.finish(cluster.serve)
         return counts, operations
-
-
-def _warm_disks(cluster: MeasuredCluster, series: Series, load: Load) -> None:
-    """Write until the nodes have forgotten any slow sync."""
-    if series.name in CYCLES:  # its entries are small, and single enqueues are the quickest such
-        with _load(cluster, _SINGLE_ENQUEUES) as enqueues:
-            _warm_disks(cluster, _SINGLE_ENQUEUES, enqueues)
-        return
-    is_single = series.clients * series.outstanding == 1
-    for _ in range(_QUICK_ROUNDS if is_single else _LARGE_ROUNDS):
-        cluster.serve(load)
 
 
 def _run_round(cluster: MeasuredCluster, series: Series, load: Load) -> None:
