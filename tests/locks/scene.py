@@ -33,8 +33,8 @@ _SCRIPT = "echo now acquired $RAFTNET_LOCK_NUMBER; read line; exit 0"
 class Contender:
     """A process that has begun to acquire a lock. It holds the lock until `release`.
 
-    `said_at` is the monotonic time of its newest line. `number` is its newest fencing number. By the
-    leader's reckoning, a waiter has arrived between `started_at` and `arrived_by`.
+    `said_at` is the monotonic time of its newest line. `number` is its newest fencing number. By
+    the leader's reckoning, a waiter has arrived between `started_at` and `arrived_by`.
     """
 
     def __init__(self, case, kind, servers, key, root, options):

@@ -4,7 +4,7 @@ import contextlib
 import threading
 from collections.abc import Callable
 
-from raftnet.client.blocking.threads import start_thread
+from raftnet.client.blocking.threads import start_bare_thread, start_thread
 from raftnet.client.core.process import halt_if_forked, this_process
 
 
@@ -44,15 +44,35 @@ class RepeatingThread:
 
     def start(self) -> None:
         """Start the thread. Call `end` even if this is interrupted."""
-        start_thread(threading.Thread(target=self._run, name=self._name, daemon=True))
+        start_thread(self._new_thread(self._pause_s))
+
+    def start_lightly(self) -> None:
+        """Like `start`, but much cheaper if `end` usually comes during the first pause. A bare
+        thread spends that pause, and only then starts the named one."""
+        start_bare_thread(self._pause_and_start)
 
     def end(self) -> None:
         """Stop after the current call of `work`. Safe in a signal handler."""
         self._ended.set()
 
-    def _run(self) -> None:
-        while not self._ended.wait(self._pause_s):
+    def _new_thread(self, first_pause_s: float) -> threading.Thread:
+        return threading.Thread(
+            target=self._run, args=(first_pause_s,), name=self._name, daemon=True
+        )
+
+    def _pause_and_start(self) -> None:
+        if self._ended.wait(self._pause_s):
+            return
+        try:
+            self._new_thread(first_pause_s=0.0).start()
+        except RuntimeError:  # there are too many threads, so do the work in this one
+            self._run(first_pause_s=0.0)
+
+    def _run(self, first_pause_s: float) -> None:
+        is_ended = self._ended.wait(first_pause_s)
+        while not is_ended:
             halt_if_forked(self._process)
             pause_s = self._work()
             if pause_s is not None:
                 self._pause_s = pause_s
+            is_ended = self._ended.wait(self._pause_s)

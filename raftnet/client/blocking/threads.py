@@ -21,8 +21,6 @@ def start_thread(thread: threading.Thread) -> None:
     Event can stay locked, or the caller can get a RuntimeError in place of that exception. So a
     helper thread, which runs no handlers, calls Thread.start.
     """
-    if sys.is_finalizing():  # no thread can start any more
-        raise NoThreadError("the interpreter is exiting")
     errors: list[Exception] = []
     done = threading.Lock()
     done.acquire()
@@ -35,15 +33,23 @@ def start_thread(thread: threading.Thread) -> None:
         finally:
             done.release()
 
+    start_bare_thread(start)
+    done.acquire()
+    if errors:
+        raise NoThreadError(errors[0]) from errors[0]
+
+
+def start_bare_thread(function: Callable[[], None]) -> None:
+    """Call the function in a daemon thread that has no Thread object, or raise NoThreadError. This
+    does not wait for the thread to begin."""
+    if sys.is_finalizing():  # no thread can start any more
+        raise NoThreadError("the interpreter is exiting")
     try:
-        _thread.start_new_thread(start, ())
+        _thread.start_new_thread(function, ())
     except RuntimeError as error:
         if is_foreign(error):  # the program itself has raised it, as from a signal handler
             raise
         raise NoThreadError(error) from error
-    done.acquire()
-    if errors:
-        raise NoThreadError(errors[0]) from errors[0]
 
 
 def for_each[Item](function: Callable[[Item], Any], items: Sequence[Item]) -> list[Any]:

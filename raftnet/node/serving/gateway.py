@@ -424,6 +424,10 @@ class Gateway:
         """Whether nothing is admitted and not applied."""
         return not self._bodies and not self._proposed and not self.costly.waiting
 
+    def is_newest(self, body: bytes) -> bool:
+        """Whether this request was accepted, and is the last one of the next batch."""
+        return bool(self._bodies) and self._bodies[-1][0] is body
+
     def wants_batch(self, disk_idle: bool) -> bool:
         """Whether a batch should be proposed now: no timer, only what waits and what is free."""
         if not self._bodies:

@@ -6,6 +6,9 @@ leader says how long it has waited, and so keeps its place.
 
 When the key is free, the leader *calls* the first waiter. The call ends when the key is set, when
 that waiter leaves, or after `lock_turn_ms`. Nobody else is called meanwhile.
+
+A *handover* saves one of a turn's two commits. The leader calls the next waiter as soon as it
+receives the release, and holds the release back for a moment, so that both share a log entry.
 """
 
 import bisect
@@ -14,14 +17,23 @@ from collections import OrderedDict
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from raftnet.errors import ErrorCode
+from raftnet.errors import ErrorCode, MalformedError
 from raftnet.machine.contents.kv import PUT, Change
 from raftnet.machine.contents.packedresults import Item
+from raftnet.machine.operations.kvoperations import holds
+from raftnet.node.serving.gateway import Gateway
+from raftnet.node.serving.watches import Watches
 from raftnet.node.state import NodeState
+from raftnet.wire import kvcommands
 from raftnet.wire.frames import Kind
 from raftnet.wire.locklines import GO, WAIT
-from raftnet.wire.requests import encode_error
+from raftnet.wire.operations import Operation
+from raftnet.wire.requests import REQUEST_HEAD_BYTES, encode_error
 from raftnet.wire.slots import slot_of
+
+HANDOVER_MS = 5  # the longest that a release is held back
+_COMMAND_AT = REQUEST_HEAD_BYTES + 4  # in a REQUEST, after the first command's length
+_DELETE = bytes((Operation.KV_DELETE,))
 
 
 class _Waiter(NamedTuple):
@@ -45,14 +57,18 @@ class _Line:
 class LockLines:
     """The lines at one node. Only a leader has any."""
 
-    def __init__(self, state: NodeState) -> None:
+    def __init__(self, state: NodeState, gateway: Gateway, watches: Watches) -> None:
         self._state = state
+        self._gateway = gateway
+        self._watches = watches
         self.by_key: dict[bytes, _Line] = {}
         self.count = 0  # of the waiters, including the called ones
         self._by_client: dict[object, dict[int, _Waiter]] = {}  # then by request id
         self._call_ends_ms: OrderedDict[_Waiter, int] = OrderedDict()  # the earliest is first
         self._to_serve: dict[bytes, None] = {}  # the keys whose line may be able to advance
         self._numbers = itertools.count()
+        self.held_release = b""  # the request that a handover holds back
+        self._handover_end_ms = 0
 
     def line_up(self, client: object, request_id: int, key: bytes, waited_ms: int) -> None:
         """Add a waiter, and reply whether it may take the lock at once."""
@@ -93,6 +109,34 @@ class LockLines:
         """Remove the waiters of a connection that has ended."""
         for waiter in list(self._by_client.get(client, {}).values()):
             self._remove(waiter)
+
+    def note_request(self, body: bytes) -> None:
+        """Begin a handover if the gateway has just accepted the release of a wanted lock."""
+        if not body.startswith(_DELETE, _COMMAND_AT) or not self._gateway.is_newest(body):
+            return
+        try:
+            key, condition = kvcommands.decode_kv_delete(body[_COMMAND_AT:])
+        except MalformedError:  # or further commands follow
+            return
+        line = self.by_key.get(key)
+        if line is None or line.called or key in self._to_serve:
+            return
+        # A client of 0.4.0 waits with a watch. A handover would never let it find the key free.
+        if holds(condition, self._find(key)) and not self._watches.has_watch(key):
+            self._call_first(line)
+            self.held_release = body
+            self._handover_end_ms = self._state.now_ms + HANDOVER_MS
+
+    def holds_back(self) -> bool:
+        """Return whether `held_release` should still wait. Any other request ends the wait, so a
+        handover delays nobody else."""
+        state = self._state
+        is_alone = self._gateway.waiting_bytes == len(self.held_release)
+        if is_alone and state.now_ms < self._handover_end_ms:
+            state.due_ms = min(state.due_ms, self._handover_end_ms)
+            return True
+        self.held_release = b""
+        return False
 
     def changed(self, changes: list[Change]) -> None:
         """Note the changes of keys that an entry has made."""
@@ -141,9 +185,7 @@ class LockLines:
         if item is not None and not item.expires_ms:  # not a lock, which the clients will find out
             self._dismiss(line, Kind.TURN, GO)
         elif item is None and line.called is None:
-            waiter = line.waiting.pop(0)
-            self._call(line, waiter)
-            self._state.links.tell(waiter.client, waiter.request_id, Kind.TURN, GO)
+            self._call_first(line)
 
     def _why_moved(self, key: bytes) -> str:
         """Return the text of MOVED, or "" if this cluster owns the key."""
@@ -157,6 +199,11 @@ class LockLines:
         state = self._state
         assert state.time is not None  # this node leads
         return state.machine.executor.kv.find(key, state.time.at(state.now_ms))
+
+    def _call_first(self, line: _Line) -> None:
+        waiter = line.waiting.pop(0)
+        self._call(line, waiter)
+        self._state.links.tell(waiter.client, waiter.request_id, Kind.TURN, GO)
 
     def _call(self, line: _Line, waiter: _Waiter) -> None:
         state = self._state

@@ -106,6 +106,10 @@ class Watches:
                                                                     # this turn
         self._room: dict[object, int] = {}          # by client, of this turn: bytes
 
+    def has_watch(self, key: bytes) -> bool:
+        """Whether somebody watches exactly this key."""
+        return key in self._topics[_KEY]
+
     def trim(self, bytes_max: int) -> None:
         """Drop the oldest recent changes, unless another thread may be adding to them."""
         if not self._machine.is_lent:

@@ -4,6 +4,7 @@ import dataclasses
 
 from raftnet.config import Config, GatewayConfig
 from raftnet.errors import ErrorCode
+from raftnet.node.serving.locklines import HANDOVER_MS
 from raftnet.wire import kvcommands, locklines, requests, watches
 from raftnet.wire.frames import Kind
 from tests.node.serving.test_watching import WatchingCase
@@ -56,6 +57,50 @@ class LockLinesTest(WatchingCase):
             self.assertEqual(self.called(), ["a", "b", "c"][: turn + 1])
         self.take()
         self.assert_nothing_remains()
+
+    def send_command(self, command):
+        body = requests.encode_request(requests.NO_SESSION, 1, 0, [command])
+        self.send(self.leader, Kind.REQUEST, body, client="writer")
+        self.nodes.step(1)
+
+    def begin_handover(self, owner=b"owner"):
+        """Send a release, and return the index of the last entry before it."""
+        self.take()
+        self.line_up("a", "b")
+        index = self.leader.state.raft.log.last_index
+        ours = kvcommands.Condition(kvcommands.ConditionKind.EQUALS, owner)
+        self.send_command(kvcommands.encode_kv_delete(b"lock", ours))
+        return index
+
+    def test_a_release_and_the_next_acquisition_share_an_entry(self):
+        index = self.begin_handover()
+        self.assertEqual(self.called(), ["a"])
+        absent = kvcommands.Condition(kvcommands.ConditionKind.ABSENT, b"")
+        self.send_command(kvcommands.encode_kv_put(b"lock", b"a", 600_000, absent))
+        self.nodes.run_until(self.nodes.settled)
+        self.assertEqual(self.leader.state.machine.applied_index, index + 1)
+        self.assertEqual(self.leader.state.machine.executor.kv.by_key[b"lock"].value, b"a")
+        self.assertEqual(self.called(), ["a"])
+
+    def test_a_silent_waiter_delays_a_release_only_briefly(self):
+        index = self.begin_handover()
+        state = self.leader.state
+        self.assertEqual(state.raft.log.last_index, index)
+        self.assertLessEqual(state.due_ms, state.now_ms + HANDOVER_MS)
+        self.nodes.step(HANDOVER_MS)
+        self.assertEqual(state.raft.log.last_index, index + 1)
+
+    def test_the_release_of_a_former_owner_calls_nobody(self):
+        self.begin_handover(owner=b"former")
+        self.nodes.run_until(self.nodes.settled)
+        self.assertEqual(self.called(), [])
+
+    def test_a_watcher_sees_the_lock_free_before_a_waiter_is_called(self):
+        self.watch(self.leader, watches.WatchWhat.KEY, b"lock")
+        index = self.begin_handover()
+        self.assertEqual(self.leader.state.raft.log.last_index, index + 1)
+        self.nodes.run_until(self.called)
+        self.assertEqual(self.changes()[-1][0], watches.EventType.DELETED)
 
     def test_a_newcomer_does_not_overtake_the_called_waiter(self):
         self.line_up("a", "b")
