@@ -70,6 +70,10 @@ class Liveness:
         """Reset the quiet period to its usual length, because a request was sent or answered."""
         self.backoff = 1.0
 
+    def relax(self) -> None:
+        """Double the quiet period, because the node is alive but has nothing to say yet."""
+        self.backoff *= 2
+
     def needs_refresh(self, now: float) -> bool:
         """Return whether the regular probe is due."""
         return now >= self.refresh_at and not self.is_probing and not self._half_closes
@@ -166,7 +170,7 @@ class Liveness:
             return
         self.is_probing = False
         self.received_until = self._probed_at_session_time  # the node has all earlier requests
-        self.backoff *= 2  # the node is alive, so wait longer before the next probe
+        self.relax()
         if self._probed_at is not None:
             self._nodes.timeouts.sampled(self._address, now - self._probed_at, now)
         if self._nodes.endpoint.redirect:  # without redirects, the client uses only one node
