@@ -53,8 +53,6 @@ def parse_json(
     """
     if isinstance(data, str):
         text = data
-    elif data.startswith(b'{"'):  # the usual start, which only UTF-8 has
-        text = data.decode("utf-8", "surrogatepass")
     else:
         text = data.decode(json.detect_encoding(data), "surrogatepass")
     if levels_max is not None and len(text) > levels_max:

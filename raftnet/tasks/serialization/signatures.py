@@ -400,16 +400,13 @@ def result_annotation(function: Any) -> Any:
     plain = function.__func__ if inspect.ismethod(function) else function
     if type(plain) is not FunctionType or vars(plain):
         return _evaluate_result(function, _scope_of(function))
-    known = _result_types.get(plain)
-    if known is not None:
-        return known
+    if plain in _result_types:
+        return _result_types[plain]
     with contextlib.suppress(Exception):  # this evaluates annotations
         annotation = annotations_of(plain).get("return", Any)
         if annotation is None:
             return NoneType
         if isinstance(annotation, type):
-            if plain is function and annotation is not Any:  # a lambda is rarely used again
-                _result_types[plain] = annotation
             return annotation
     result_type = _evaluate_result(function, _scope_of(function))
     if plain is function:  # the result of a method may be Self
