@@ -2,7 +2,8 @@
 
 A request is *light* if its work is small whatever the state is. It has acknowledgements of one
 message each, a lease of a few messages, or such acknowledgements followed by such a lease. A small
-enqueue that is alone in its request is light too, unless it goes to a topic.
+enqueue that is alone in its request is light too, unless it goes to a topic. So is a transaction
+of a few puts, deletes and acknowledgements, which a workflow sends for each step.
 
 Estimating the work of such a request (cost.py) would take as long as executing it. So a node
 executes it at once, and counts its work afterwards. The commands have their usual handlers, and the
@@ -10,6 +11,7 @@ reply and the state must equal those of the general path in machine.py.
 """
 
 from struct import Struct
+from struct import error as StructError
 
 from raftnet.machine import cost
 from raftnet.machine.clients import keptleases
@@ -26,11 +28,14 @@ WAITS = b""  # stands for the reply to a lease that waits
 
 _ACK, _ACK_WITH = int(Operation.ACK), int(Operation.ACK_WITH)
 _ENQUEUE, _LEASE = int(Operation.ENQUEUE), int(Operation.LEASE)
+_TRANSACT = int(Operation.TRANSACT)
+_IN_TRANSACTION = frozenset(map(int, (Operation.KV_PUT, Operation.KV_DELETE, Operation.ACK_WITH)))
+_TRANSACTION_PARTS_MAX = 4  # conditions, and also commands
 _LEASES = cost.SIMPLE_LEASES
 _ENQUEUES = select(lambda row: row.memory is Memory.ADDS)
 _ACKS = select(lambda row: row.memory in (Memory.ACKS, Memory.STORES))
 # A light request starts with one of these, or is an ENQUEUE of one message.
-OPERATIONS = (_LEASES | _ACKS | _ENQUEUES).difference([_ENQUEUE])
+OPERATIONS = (_LEASES | _ACKS | _ENQUEUES | {_TRANSACT}).difference([_ENQUEUE])
 
 _LEASE_COUNT_MAX = (64).to_bytes(4)  # as encoded; big-endian numbers compare like their bytes
 _COMMAND_WORK = 400
@@ -47,6 +52,29 @@ _DONE = (OK, queueresults.encode_outcomes_result(b"\0"))
 _TWO_WITH_DONE = requests.encode_reply_results(0, [_DONE, (OK, b"")])[8:-5]
 # Packs the sequence number, those bytes, and the length and status of the second result.
 _pack_done_and_head = Struct(f">Q{len(_TWO_WITH_DONE)}sIB").pack
+
+
+def _is_light_transaction(command: bytes) -> bool:
+    """Return whether a TRANSACT has only a few parts, and only light commands. Its handler checks
+    the rest, and executes nothing if the counts or lengths are wrong."""
+    try:
+        (condition_count,) = _unpack_length(command, 1)
+        if condition_count > _TRANSACTION_PARTS_MAX:
+            return False
+        offset = 1 + _LENGTH_BYTES
+        for _ in range(condition_count):
+            offset += _LENGTH_BYTES + _unpack_length(command, offset)[0]
+        (command_count,) = _unpack_length(command, offset)
+        if command_count > _TRANSACTION_PARTS_MAX:
+            return False
+        offset += _LENGTH_BYTES
+        for _ in range(command_count):
+            if command[offset + _LENGTH_BYTES] not in _IN_TRANSACTION:
+                return False
+            offset += _LENGTH_BYTES + _unpack_length(command, offset)[0]
+    except IndexError, StructError:
+        return False
+    return offset == len(command)
 
 
 def _commands_of(body: bytes, count: int, executor: Executor) -> list[bytes] | None:
@@ -72,6 +100,9 @@ def _commands_of(body: bytes, count: int, executor: Executor) -> list[bytes] | N
             elif count == 1 and operation in _ENQUEUES:
                 queue = executor.queues.by_name.get(command[2:name_end])
                 if queue is not None and queue.subscribers:
+                    return None
+            elif count == 1 and operation == _TRANSACT:
+                if not _is_light_transaction(command):
                     return None
             elif operation != _ACK_WITH:
                 return None
@@ -114,6 +145,8 @@ def perform(state: MachineState, body: bytes) -> tuple[bytes, int] | None:
             kept = keptleases.keep_last(reply, len(reply) - len(payload), operation != _LEASE)
     state.sessions.step(session_id, session, acknowledged, kept, state.time_ms, count)
 
+    if operation == _TRANSACT:
+        count = _TRANSACTION_PARTS_MAX
     messages = added + executor.leases.next_delivery - next_delivery
     return reply, count * _COMMAND_WORK + messages * _MESSAGE_WORK + len(reply) // cost.REPLY_BYTES
 

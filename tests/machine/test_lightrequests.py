@@ -10,7 +10,16 @@ from raftnet.machine import cost, lightrequests
 from raftnet.machine.operations.deliveries import Deliveries
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.raft.entry import EntryKind, encode_entry
-from raftnet.wire import commands, jobs, queuecommands, requests, tokens, topics
+from raftnet.wire import (
+    commands,
+    jobs,
+    kvcommands,
+    queuecommands,
+    requests,
+    tokens,
+    topics,
+    transactions,
+)
 from raftnet.wire.operations import STATE_VERSION, Operation
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.throttle import Allowance, encode_throttle
@@ -77,6 +86,15 @@ class Traffic:
         )
         return jobs.encode_send(send)
 
+    def transaction(self):
+        choose = self.random.choice
+        key = choose(QUEUES) + choose((b"/steps/1", b"/steps/2"))
+        put = kvcommands.encode_kv_put(key, b"v" * choose((1, 1, 401)), choose((0, 30)))
+        parts = (put, put, kvcommands.encode_kv_delete(key), self.ack(), self.lease())
+        conditions = [transactions.LeasedCondition(*self.receipt())] * choose((0, 1, 1, 5))
+        chosen = self.random.choices(parts, k=choose((0, 1, 1, 2, 5)))
+        return transactions.encode_transact(conditions, chosen)
+
     def other(self):
         choose = self.random.choice
         setting = choose(list(SETTINGS))
@@ -95,7 +113,9 @@ class Traffic:
 
     def commands(self):
         choose, kind = self.random.choice, self.random.random()
-        if kind < 0.3:
+        if kind < 0.08:
+            return [self.transaction()]
+        if kind < 0.33:
             return [self.enqueue()]
         if kind < 0.45:
             return [self.ack()]
@@ -181,7 +201,7 @@ class SameResults(unittest.TestCase):
         self.compare()
         alone = (Operation.ENQUEUE, Operation.SEND, Operation.ACK, Operation.ACK_WITH)
         paths = ["wait", "simple ack", "ack and lease"]
-        paths += [(operation, False) for operation in alone]
+        paths += [(operation, False) for operation in (*alone, Operation.TRANSACT)]
         for lease in (Operation.LEASE, Operation.LEASE_WITH):
             paths += [(lease, False), (lease, True)]
         for path in paths:
