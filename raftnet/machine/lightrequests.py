@@ -20,7 +20,7 @@ from raftnet.machine.machinestate import MachineState
 from raftnet.machine.operations.handlers import OK
 from raftnet.machine.operations.queueoperations import ONE_ACK
 from raftnet.wire import queueresults, requests
-from raftnet.wire.operations import Memory, Operation, select
+from raftnet.wire.operations import LISTS, Memory, Operation, select
 from raftnet.wire.requests import REQUEST, REQUEST_HEAD_BYTES
 
 BYTES_MAX = 2_048  # this also limits the number of commands, and the messages of an enqueue
@@ -29,13 +29,13 @@ WAITS = b""  # stands for the reply to a lease that waits
 _ACK, _ACK_WITH = int(Operation.ACK), int(Operation.ACK_WITH)
 _ENQUEUE, _LEASE = int(Operation.ENQUEUE), int(Operation.LEASE)
 _TRANSACT = int(Operation.TRANSACT)
-_IN_TRANSACTION = frozenset(map(int, (Operation.KV_PUT, Operation.KV_DELETE, Operation.ACK_WITH)))
+_IN_TRANSACTION = select(lambda row: row.memory in (Memory.PUTS, Memory.DELETES, Memory.STORES))
 _TRANSACTION_PARTS_MAX = 4  # conditions, and also commands
 _LEASES = cost.SIMPLE_LEASES
 _ENQUEUES = select(lambda row: row.memory is Memory.ADDS)
 _ACKS = select(lambda row: row.memory in (Memory.ACKS, Memory.STORES))
 # A light request starts with one of these, or is an ENQUEUE of one message.
-OPERATIONS = (_LEASES | _ACKS | _ENQUEUES | {_TRANSACT}).difference([_ENQUEUE])
+OPERATIONS = (_LEASES | _ACKS | _ENQUEUES | LISTS).difference([_ENQUEUE])
 
 _LEASE_COUNT_MAX = (64).to_bytes(4)  # as encoded; big-endian numbers compare like their bytes
 _COMMAND_WORK = 400

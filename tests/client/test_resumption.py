@@ -274,14 +274,12 @@ class ResumptionTest(unittest.TestCase):
 
     def test_interrupted_while_it_begins(self):
         # the signal comes while modules are read, and once more while the parsers are built
-        for place in ("raftnet.cli.commandline", "raftnet.report.textrows", "gettext"):
-            code = ("import builtins, os, runpy, signal, sys\n"
-                    "real = builtins.__import__\n"
+        for place in ("raftnet.cli.commandline", "raftnet.client.client", "gettext"):
+            code = ("import os, runpy, signal, sys, types\n"
                     "def reading(name, *rest):\n"
                     f"    if name == {place!r}:\n"
                     "        os.kill(os.getpid(), signal.SIGINT)\n"
-                    "    return real(name, *rest)\n"
-                    "builtins.__import__ = reading\n"
+                    "sys.meta_path.insert(0, types.SimpleNamespace(find_spec=reading))\n"
                     "sys.argv[0] = 'mqclient.py'\n"
                     "runpy.run_path('mqclient.py', run_name='__main__')\n")
             done = subprocess.run([sys.executable, "-c", code, "--timeout", "1", "size"], cwd=ROOT,

@@ -38,6 +38,7 @@ BLOCKS = {
     "python3 tools/bench.py --local 3 --work snapshots": "takes minutes: `.ci/measure snapshots`",
     "python3 tools/bench.py --delay": "needs root: tests/tools/delayed_bench.py does the same",
     "python3 tools/count.py": "needs strace: .ci/run has the same line",
+    "python3 tools/wide.py": "takes minutes: `.ci/measure wide`",
     "python3 tools/httpbench.py": "takes minutes: tests/tools/test_httpbench.py has a short run",
     "python3 tools/netem.py": "needs root: tests/tools/test_netem.py does the same",
     "from tools.netem import": "needs root: tests/tools/test_emulatednetwork.py does the same",

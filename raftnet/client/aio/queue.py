@@ -8,7 +8,7 @@ from raftnet.client.aio.job import AsyncJob
 from raftnet.client.aio.methods import absent, awaited, iterated
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.aio.stream import AsyncStream, MessagesAndNone
-from raftnet.client.calls import enqueues
+from raftnet.client.calls import enqueues, results
 from raftnet.client.calls.messages import ListingOptions
 from raftnet.client.calls.state import CallerState
 from raftnet.client.core.originals import originals_of
@@ -19,6 +19,7 @@ from raftnet.client.values.checks import queue_name
 from raftnet.client.values.messages import Message, MessagePage
 from raftnet.client.values.options import Delay, Tag
 from raftnet.client.values.receipts import AsyncLeasedMessage
+from raftnet.client.values.results import ParseFloat
 from raftnet.client.values.times import Time
 from raftnet.errors import RefusedError
 from raftnet.wire.queueresults import Inspected
@@ -72,7 +73,19 @@ class AsyncQueue:
     enqueue_batch = awaited(_Queue.enqueue_batch)
     enqueue_command = _Queue.enqueue_command
     submit = awaited(_Queue.submit, AsyncJob)
-    results = awaited(_Queue.results)
+
+    async def results(
+        self,
+        jobs: Iterable[AsyncJob | int],
+        timeout_s: Time | None = None,
+        *,
+        errors: bool = False,
+        parse_float: ParseFloat = None,
+    ) -> list[Any]:
+        """Wait for these jobs of the queue, or the jobs with these ids, and return their results in
+        the same order. The arguments and errors are those of `Queue.results`."""
+        steps = results.of_queue(self._client, self._name, jobs, timeout_s, errors, parse_float)
+        return await self._perform(steps)
 
     def job(self, id: int) -> AsyncJob:
         """Return a handle on the job with this message id. This sends no request."""
