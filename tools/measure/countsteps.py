@@ -20,6 +20,9 @@ from tools.processes import LocalCluster, NodeProcess
 
 PROBE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "countprobe.py")
 ANSWER_S = 30.0  # until a measured process answers a command
+# Between series, the traced nodes run in real time. They are so slow that a leader on a busy machine
+# would miss the default election timeout.
+_SLOW_ELECTIONS = ("--heartbeat", "1s")
 _MESSAGE_BYTES = 1 << 20
 _SETTLE_S = 5.0  # of the nodes' time, after their start
 _ROUND_S = 0.0001  # that the nodes' clocks move in a round
@@ -78,7 +81,7 @@ class MeasuredNode(NodeProcess):
 
     @property
     def command(self) -> list[str]:
-        return [sys.executable, *self._words, *self.arguments]
+        return [sys.executable, *self._words, *self.arguments, *_SLOW_ELECTIONS]
 
 
 class MeasuredCluster(LocalCluster):

@@ -1,7 +1,7 @@
 """Messages, keys and counts as calls return them."""
 
-from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any, NamedTuple
 
 from raftnet.client.values.payloads import read_json
@@ -94,9 +94,10 @@ class MessagePage(list["Listed"]):      # quoted, so that an enqueue need not lo
     after: str | None = None
     waiting = 0
 
-    def __init__(self, rows: Iterable[Listed] = ()):
-        super().__init__(rows)
-        self.counts = Counts()
+    @cached_property
+    def counts(self) -> Counts:
+        """The number of the queue's messages in each state."""
+        return Counts()
 
     @property
     def by_state(self) -> dict[str, int]:

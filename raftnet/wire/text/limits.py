@@ -100,7 +100,7 @@ _WORDS = {
     "lock_waiters_max": _Words(
         "places for lock waiters",
         "new waiters must retry",
-        "pass wait_s to `lock`, or put the work into a queue instead",
+        "limit the waits with wait_s, or put the work into a queue instead",
     ),
     "connections_max": _Words(
         "connection slots",
