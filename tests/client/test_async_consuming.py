@@ -170,7 +170,8 @@ class LocksTest(AsyncCase):
         lock = self.client.lock("a", ttl_s=600)
         with self.cluster.lock:  # nobody answers
             task = asyncio.ensure_future(lock.acquire())
-            await self.until(lambda: self.client._links.home.in_flight)
+            slots = self.client._links.home.in_flight.values()
+            await self.until(lambda: any(slot.session.unanswered for slot in slots))  # the put
             await self.cancel(task)
         self.assertIsNone(await self.client.kv_get("a"))
         self.assertEqual(len(self.cluster.bodies), 2, "it was taken, and let go")
