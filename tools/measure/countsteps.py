@@ -20,8 +20,8 @@ from tools.processes import LocalCluster, NodeProcess
 
 PROBE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "countprobe.py")
 ANSWER_S = 30.0  # until a measured process answers a command
-# Between series, the traced nodes run in real time. They are so slow that a leader on a busy machine
-# would miss the default election timeout.
+# Between series, the traced nodes run in real time. They are so slow that a leader on a busy
+# machine would miss the default election timeout.
 _SLOW_ELECTIONS = ("--heartbeat", "1s")
 _MESSAGE_BYTES = 1 << 20
 _SETTLE_S = 5.0  # of the nodes' time, after their start

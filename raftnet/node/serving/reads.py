@@ -1,4 +1,4 @@
-"""What a client may ask beside commands: reads, the log, watches, turns at locks, a node's status.
+"""Client frames other than commands: reads, the log, watches, waits for locks and the status.
 
 Rules: READ and LOG are linearizable and the leader's alone, by a read round (ReadIndex, thesis 6.4)
 shared by all reads of a turn; with the local flag any node answers from its own applied state. So
