@@ -86,7 +86,10 @@ class Purged(int):
         return made
 
 
-class MessagePage(list["Listed"]):      # quoted, so that an enqueue need not load the listings
+type _Row = Listed      # evaluated late, so that an enqueue need not load the listings
+
+
+class MessagePage(list[_Row]):
     """Listed messages. `after` is the cursor for the next page, or None at the end. `counts` has
     the number of all messages of the queue in each state. Its `scheduled` includes the `waiting`
     messages, which `by_state` counts separately."""
