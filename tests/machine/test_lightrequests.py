@@ -7,6 +7,7 @@ from unittest import mock
 
 from raftnet.config import WireConfig
 from raftnet.machine import cost, lightrequests
+from raftnet.machine.operations import queueoperations
 from raftnet.machine.operations.deliveries import Deliveries
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.raft.entry import EntryKind, encode_entry
@@ -150,6 +151,33 @@ class Traffic:
         return commands.encode_batch(time_ms, list(map(self.request, sessions)))
 
 
+class BatchTraffic(Traffic):
+    """Traffic in which consumers acknowledge several messages at once."""
+
+    def ack_of_several(self):
+        name = self.random.choice((*QUEUES[:2], None))  # None stands for all queues
+        leases = sorted(self.machine.executor.leases.by_delivery.items())
+        receipts = [
+            (lease.message.id, number) for number, lease in leases if name in (lease.queue, None)
+        ]
+        some = self.random.sample(receipts, min(len(receipts), self.random.choice((2, 3, 99))))
+        if len(some) < 2 or self.random.random() < 0.2:
+            some.append(self.receipt())  # it may be stale, or a repetition
+        return queuecommands.encode_ack(some)
+
+    def commands(self):
+        name, kind = self.random.choice(QUEUES[:2]), self.random.random()
+        if kind < 0.15:
+            return [commands.encode_enqueue(name, [b"m"] * 3)]
+        if kind < 0.3:
+            return [queuecommands.encode_lease(name, 300, 3, self.random.choice((0, 100)), b"name")]
+        if kind < 0.45:
+            return [self.ack_of_several()]
+        if kind < 0.5:  # a stale receipt at its end undoes the transaction
+            return [commands.encode_execute([self.ack_of_several(), self.ack()])]
+        return super().commands()
+
+
 def new_machine(version=STATE_VERSION, is_shard=False, **limits):
     wire = WireConfig(message_bytes_max=400, result_bytes_max=1_200)
     machine = shardcase.new_shard(int(is_shard), wire=wire, served_per_entry_max=1, **limits)
@@ -218,6 +246,38 @@ class SameResults(unittest.TestCase):
         for version in (2, 3, STATE_VERSION - 1):
             with self.subTest(version):
                 self.compare(version=version)
+
+
+def completed_by_queue(machine):
+    return {name: queue.done for name, queue in machine.executor.queues.by_name.items()}
+
+
+class ManyReceipts(unittest.TestCase):
+    def test_receipts_that_are_acknowledged_together_have_their_usual_effect(self):
+        self.enterContext(mock.patch.object(queueoperations, "_TOGETHER_MIN", 2))
+        outcomes = Counter()
+        acknowledge = Deliveries.acknowledge_together
+
+        def only_on_the_short_path(deliveries, receipts):
+            if deliveries is not short.executor.deliveries:
+                return False
+            is_done = acknowledge(deliveries, receipts)
+            outcomes[is_done] += 1
+            return is_done
+
+        self.enterContext(
+            mock.patch.object(Deliveries, "acknowledge_together", only_on_the_short_path)
+        )
+        for seed in range(runs(4, 60)):
+            short, usual = (new_machine(is_shard=seed % 4 == 3) for _ in range(2))
+            traffic = BatchTraffic(seed, short)
+            for _ in range(250):
+                payload = traffic.payload()
+                self.assertEqual(apply(short, payload), apply(usual, payload))
+                self.assertEqual(state_of(short), state_of(usual))
+                self.assertEqual(completed_by_queue(short), completed_by_queue(usual))
+            self.assertEqual(list(encode_state(short)), list(encode_state(usual)))
+        self.assertGreater(min(outcomes[True], outcomes[False]), 30)
 
 
 class Work(unittest.TestCase):

@@ -305,6 +305,28 @@ class Deliveries:
         if message.tags:
             executor.groups_and_jobs.leave(name, queue, message, state, result)
 
+    def acknowledge_together(self, receipts: list[tuple[int, int]]) -> bool:
+        """`acknowledge` many receipts at once, outside of a transaction. They must be valid and
+        distinct, and belong to one queue and to no group or job. Returns whether it did."""
+        executor = self._executor
+        if executor.journal is not None or executor.throttle.is_on:
+            return False
+        found: dict[int, Lease] = {}
+        for message_id, delivery in receipts:
+            lease = self.held(message_id, delivery)
+            if lease is None or lease.message.tags:
+                return False
+            found[delivery] = lease
+        if len(found) < len(receipts) or len({each.queue for each in found.values()}) != 1:
+            return False
+        *others, last = map(found.__getitem__, sorted(found))
+        queue = executor.queues.by_name[last.queue]
+        queue.done += len(others)
+        executor.leases.end_all(others)
+        queue.end_lending_all(others)
+        self.acknowledge(last)      # this settles the queue, if that is needed
+        return True
+
     def acknowledge_simple(self, message_id: int, delivery: int) -> bool:
         """Acknowledge a receipt outside of a transaction, unless it is stale or that may serve a
         waiter or affect a group or a job. Returns whether it did."""
