@@ -10,7 +10,7 @@ from unittest import mock
 
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.errors import ErrorCode, NoAnswerError
-from raftnet.web.api import answers, delivery
+from raftnet.web.api import answers, delivery, enqueueing
 from raftnet.web.http.messages import Problem, json_line
 from raftnet.wire import requests
 from tests.client.fakenode import SILENT_AFTER, Refuse
@@ -152,6 +152,17 @@ class MessagesTest(ApiCase):
         answer = await self.post("/queues/q?lines&dedup=d", "a\n\n\nb\n\nc\n \n\nd\n")
         self.assertEqual(answer.json["ids"], [1, 4, 5, None])
         self.assertIn("the first is line 9", answer.detail)
+
+    async def test_lines_and_their_numbers_do_not_depend_on_the_blocks(self) -> None:
+        for size in range(1, 9):
+            with mock.patch.object(enqueueing, "_BLOCK_BYTES", size):
+                await self.post(f"/queues/raw{size}?lines&raw", "a\n\n\nlong line\n\n")
+                await self.put(f"/queues/{size}", json.dumps({"max_messages": 2}))
+                answer = await self.post(f"/queues/{size}?lines", "\na\n \n\nlong line\n\nc")
+            raw = self.cluster.messages(b"raw%d" % size)
+            self.assertEqual(raw, [b"a", b"", b"", b"long line", b""])
+            self.assertEqual(self.cluster.messages(b"%d" % size), [b"a", b"long line"])
+            self.assertIn("the first is line 7", answer.detail)
 
     async def test_lines_as_editors_save_them(self) -> None:
         for place, (encoding, content_type, end) in enumerate(
