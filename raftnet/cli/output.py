@@ -162,7 +162,7 @@ class Output:
         if self.as_json:
             self.document([message_object(message) for message in messages])
         else:
-            self.write(body_lines(message.data for message in messages))
+            self.write(body_lines([message.data for message in messages]))
 
 
 def _escaped(text: str | bytes) -> str:

@@ -10,7 +10,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from raftnet.errors import MalformedError
-from raftnet.wire.fields import encode_text, take, take_counted, take_name, take_rest, take_text
+from raftnet.wire.fields import encode_text, take, take_name, take_rest, take_text
 from raftnet.wire.requests import check_end, unpack_head
 
 WATCH_LOCAL = 1                             # a flag: any node, of what it has applied
@@ -39,6 +39,9 @@ class EventType(IntEnum):
     DELETED = 2
     EXPIRED = 3
     SIZE = 4
+
+
+_EVENT_TYPES = frozenset(map(int, EventType))
 
 
 class Watch(NamedTuple):
@@ -111,16 +114,19 @@ def decode_watch_event(body: bytes) -> WatchEvent:
         check_end(offset, body, "WATCH_EVENT")
         return WatchEvent(index, None)
     changes = []
+    size = len(body)
     for _ in range(count):
-        if offset >= len(body):
+        if offset >= size:
             raise MalformedError("WATCH_EVENT: a change is truncated")
         kind = body[offset]
-        if not EventType.PUT <= kind <= EventType.SIZE:
+        if kind not in _EVENT_TYPES:
             raise MalformedError(f"WATCH_EVENT: unknown event type {kind}")
         name, offset = take_name(body, offset + 1)
-        (version, changed, _), offset = take(_CHANGE, body, offset)
-        value, offset = take_counted(body, offset - 4)
-        changes.append(Change(kind, name, version, changed, value))
+        (version, changed, length), start = take(_CHANGE, body, offset)
+        offset = start + length
+        if offset > size:
+            raise MalformedError("WATCH_EVENT: a value is truncated")
+        changes.append(Change(kind, name, version, changed, body[start:offset]))
     check_end(offset, body, "WATCH_EVENT")
     return WatchEvent(index, changes)
 

@@ -190,7 +190,7 @@ class Following:
                 [json_text(message_object(message), self._output.stdout) for message in messages]
             )
         elif messages:
-            self._output.write(body_lines(message.data for message in messages))
+            self._output.write(body_lines([message.data for message in messages]))
         self._dequeued += len(messages)
         if self._remaining is not None:
             self._remaining -= len(messages)

@@ -7,7 +7,7 @@ from typing import BinaryIO
 
 def body_lines(bodies: Iterable[bytes]) -> bytes:
     """Return the messages or values that the user asked for, each followed by a line feed."""
-    return b"".join(body + b"\n" for body in bodies)
+    return b"\n".join([*bodies, b""])
 
 
 def json_text(value: object, stdout: BinaryIO) -> str:

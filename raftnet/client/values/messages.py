@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import starmap
 from typing import Any, NamedTuple
 
 from raftnet.client.values.payloads import read_json
@@ -139,4 +140,4 @@ def read_messages(status: int, payload: bytes) -> list[Message]:
     """The messages of a DEQUEUE's or PEEK's result, [] where there were none."""
     if status != Status.OK:
         return []
-    return [Message(*pair) for pair in commands.decode_messages(payload)]
+    return list(starmap(Message, commands.decode_messages(payload)))
