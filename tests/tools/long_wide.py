@@ -27,6 +27,8 @@ if LAST_RELEASE is VERSION_0_4_0:
         # It formats the call of each message. The release finds no call at all.
         "search: a call without a rare word": 5,
     }
+    # The release has these options only in enqueue_batch, so these rows are compared with that.
+    LIMITS |= {f"bulk: enqueue_many, {name}": 2 for name in ("priority", "delay", "ttl", "dedup")}
 # A row, another row of this checkout, and the largest ratio of their times.
 BULK_LIMITS = [
     ("keys: kv.update", "keys: transactions of 1,000 puts", 1.5),

@@ -1,18 +1,27 @@
 """Loads of queues through the Python clients: bulk work, results, consumers and topics."""
 
 import asyncio
-from itertools import islice
+from collections.abc import Callable, Sequence
+from inspect import signature
+from itertools import batched, islice
 from typing import Any
 
 from raftnet import AsyncClient
+from raftnet.client.queue import Queue
 from tools.uses.bench import BODY, Bench, expect
 from tools.uses.stopwatch import WAIT_S
 
-ENQUEUE_OPTIONS: dict[str, dict[str, Any]] = {
-    "plain": {},
-    "group": {"group": "g"},
-    "keep": {"keep_s": WAIT_S},
+# Each function returns the options for the messages with these numbers.
+ENQUEUE_OPTIONS: dict[str, Callable[[Sequence[int]], dict[str, Any]]] = {
+    "plain": lambda _: {},
+    "group": lambda _: {"group": "g"},
+    "keep": lambda _: {"keep_s": WAIT_S},
+    "priority": lambda _: {"priority": 3},
+    "delay": lambda _: {"delay_s": WAIT_S},
+    "ttl": lambda _: {"ttl_s": WAIT_S},
+    "dedup": lambda numbers: {"dedup": [f"order-{number}" for number in numbers]},
 }
+_BATCH = 5000
 _SUBSCRIBERS = 100
 _SAMPLE = 1000  # of the results that are read one by one, which takes the same time for each
 
@@ -20,12 +29,24 @@ _SAMPLE = 1000  # of the results that are read one by one, which takes the same 
 def bulk(bench: Bench) -> None:
     """Time many enqueues, and the results of many jobs."""
     _results(bench)
-    count = bench.scaled(15_000)
-    for name, options in ENQUEUE_OPTIONS.items():
-        with bench.timed(f"bulk: enqueue_many, {name}", count):
-            bench.client.queue(f"many-{name}").enqueue_many([BODY] * count, **options)
-        with bench.timed(f"bulk: enqueue_batch, {name}", count):
-            bench.fill(f"batch-{name}", count, **options)
+    numbers = range(bench.scaled(15_000))
+    for name, options_of in ENQUEUE_OPTIONS.items():
+        many, batch = bench.client.queue(f"many-{name}"), bench.client.queue(f"batch-{name}")
+        options = options_of(numbers)
+        has_options = options.keys() <= signature(many.enqueue_many).parameters.keys()
+        with bench.timed(f"bulk: enqueue_many, {name}", len(numbers)):
+            if has_options:
+                many.enqueue_many([BODY] * len(numbers), **options)
+            else:  # in 0.4.0, only enqueue_batch has them
+                _enqueue_batches(many, numbers, name)
+        with bench.timed(f"bulk: enqueue_batch, {name}", len(numbers)):
+            _enqueue_batches(batch, numbers, name)
+        expect((many.purge(), batch.purge()), (len(numbers), len(numbers)))
+
+
+def _enqueue_batches(queue: Queue, numbers: range, option: str) -> None:
+    for batch in batched(numbers, _BATCH, strict=False):
+        queue.enqueue_batch([BODY] * len(batch), **ENQUEUE_OPTIONS[option](batch))
 
 
 def _results(bench: Bench) -> None:
