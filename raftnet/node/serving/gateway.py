@@ -55,9 +55,10 @@ class Waiter:
     """Who waits for one request's reply. A retry puts its own connection in the place."""
 
     __slots__ = ("client", "request_id", "session", "first_sequence", "next_sequence", "before",
-                 "after", "is_applied", "growth", "digest")
+                 "after", "is_applied", "growth", "digest", "was_left")
     is_applied: bool        # set only for the leader's own commands
     digest: int             # set only if the request has one (wire/digests.py)
+    was_left: bool          # set only if its connection had ended before a retry came
 
     def __init__(self, client: object, request_id: int, session: bytes, first_sequence: int,
                  next_sequence: int = 0, before: "Waiter | None" = None, growth: int = 0):
@@ -345,6 +346,8 @@ class Gateway:
             self.refuse(waiter.client, waiter.request_id, ErrorCode.DIFFERENT_REQUEST,
                         "this session began with a request that has another digest")
         elif earlier is not None:                   # under way
+            if earlier.client not in self._live:
+                earlier.was_left = True
             earlier.client, earlier.request_id = waiter.client, waiter.request_id
         elif self._machine.is_waiting(session, first):
             self._let_wait(waiter)      # its client may be gone: a quorum was heard meanwhile
@@ -365,7 +368,7 @@ class Gateway:
         self._end_wait(key)
         self._waits[key] = waiter
         self._waits_of.setdefault(client, {})[key] = None
-        if client not in self._live:
+        if client not in self._live or hasattr(waiter, "was_left"):
             self._cancel(*key)
 
     def _end_wait(self, key: tuple[bytes, int]) -> Waiter | None:

@@ -401,6 +401,26 @@ class TestWaits(GatewayCase):
         self.commit()
         self.assertEqual(self.machine.waits(), [])
 
+    def test_a_retry_after_the_end_of_the_connection_does_not_save_a_wait_under_way(self):
+        self.send(1, command=self.WAIT)
+        entry = self.propose()
+        self.gateway.client_gone("a")
+        self.send(1, command=self.WAIT, client="b")     # as the command line does after Ctrl-C
+        self.apply(entry)
+        self.commit()
+        self.assertEqual(self.status(self.assert_replied("b")), Status.CANCELLED)
+
+    def test_a_retry_before_the_end_of_the_connection_saves_a_wait_under_way(self):
+        self.send(1, command=self.WAIT)
+        entry = self.propose()
+        self.send(1, command=self.WAIT, client="b")
+        self.gateway.client_gone("a")
+        self.apply(entry)
+        self.send(1, command=commands.encode_enqueue(b"q", [b"m"]), client="b", session=OTHER)
+        self.commit()
+        reply = requests.decode_reply(self.machine.kept_reply(SESSION, 1))
+        self.assertEqual(self.status(reply), Status.OK)
+
     def test_orphans_of_an_earlier_leader(self):
         self.begin()
         self.send(1, command=self.WAIT, client="b", session=OTHER)
