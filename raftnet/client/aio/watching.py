@@ -112,6 +112,7 @@ class AsyncWatching(Outages):
     """
 
     _exchange: _Exchange
+    _task_has_ended: asyncio.Event
 
     def __init__(
         self,
@@ -224,8 +225,14 @@ class AsyncWatching(Outages):
 
     def _run_in_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = self._task = self._link.start_task(work)
-        # Mark an error as retrieved, because the program may never read the watch again.
-        task.add_done_callback(lambda _: task.cancelled() or task.exception())
+        has_ended = self._task_has_ended = asyncio.Event()
+
+        def on_done(_: object) -> None:
+            has_ended.set()
+            if not task.cancelled():
+                task.exception()  # marks it as retrieved: the program may never read again
+
+        task.add_done_callback(on_done)
         return task
 
     async def _wait_for_task(self) -> None:
@@ -235,7 +242,7 @@ class AsyncWatching(Outages):
             return
         if not task.done():
             self._link.check_owner()  # in another event loop or process, the task would never end
-            await asyncio.wait([task])  # cancelling this wait does not cancel the task
+            await self._task_has_ended.wait()  # cancelling this wait does not cancel the task
         self._task = None
         if not task.cancelled():
             task.result()
@@ -284,7 +291,8 @@ class AsyncWatching(Outages):
             limit_s = self._first_answer_deadline - clock()
         if slot.number in link.in_flight:
             future = link.expect(slot, limit_s)
-            link.send(slot)  # sends nothing, unless the watch must be requested again
+            if not exchange.begun:  # the watch may have to be requested again
+                link.send(slot)
         elif slot.future is not None and slot.has_failed:
             future = slot.future  # has an error that occurred since the last call
         else:
