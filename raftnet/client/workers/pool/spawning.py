@@ -19,7 +19,9 @@ from raftnet.client.workers.sessions import session_members
 
 # The programs of a new interpreter. Each reads the pool's sys.path from its stdin, and on Windows
 # first its socket.
-_IMPORT = "from raftnet.client.workers import worker; "
+_IMPORT = (  # without garbage collections, which would find nothing and only take time
+    "import gc; gc.disable(); from raftnet.client.workers import worker; gc.freeze(); gc.enable(); "
+)
 _PATH_FROM_STDIN = "import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); "
 WORKER = f"{_PATH_FROM_STDIN}{_IMPORT}worker.main()"
 TEMPLATE = f"{_PATH_FROM_STDIN}from raftnet.client.workers.worker import template; template.main()"
