@@ -33,9 +33,8 @@ def pipes(bench: Bench) -> None:
 
     bench.fill("followed", count)
     words = "dequeue", "-q", "followed", "--follow"
-    with (
-        bench.timed("pipes: raftnet dequeue --follow", count),
-        bench.running("raftnet", *words, stdout=subprocess.PIPE) as process,
-    ):
+    with bench.timed("pipes: raftnet dequeue --follow", count):
+        following = bench.running("raftnet", *words, stdout=subprocess.PIPE)
+        process = bench.stack.enter_context(following)  # it is stopped after the timing
         assert process.stdout
         expect(len(list(islice(process.stdout, count))), count)
