@@ -31,7 +31,6 @@ from raftnet.wire.listings import (
 
 _EVERYTHING: Sieve = (b"",)
 _REQUEST_COST = 250  # the node searches one page in the time that this many candidates take
-_SAMPLE_MAX = 100  # of a page's candidates, to compare the sieves
 _CANDIDATES_MAX = MachineConfig().shown_count_max
 
 
@@ -80,16 +79,10 @@ class MessageSearch:
             if self._matches(message):
                 matches.append(message)
             else:
-                others.append(message.message)
-        self._note_waste(others)
-        return page._replace(messages=matches)
-
-    def _note_waste(self, bodies: list[bytes]) -> None:
-        """Estimate how many of these bodies, which do not match, would pass each sieve."""
-        step = 1 + len(bodies) // _SAMPLE_MAX
-        sample = [body.lower() for body in bodies[::step]]
+                others.append(message.message.lower())
         for sieve, wasted in self._wasted.items():
-            self._wasted[sieve] = max(wasted, step * sum(passes(sieve, body) for body in sample))
+            self._wasted[sieve] = max(wasted, sum(passes(sieve, body) for body in others))
+        return page._replace(messages=matches)
 
     def _matches(self, message: Listed) -> bool:
         if self._text.is_in_body(message.message, lambda: call_text(message.message)):

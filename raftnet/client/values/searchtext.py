@@ -14,7 +14,6 @@ that fails a *sieve*: a tuple of byte strings in lower case, of which each match
 import json
 import re
 from collections.abc import Callable
-from itertools import repeat
 
 type Sieve = tuple[bytes, ...]
 
@@ -49,24 +48,24 @@ class SearchText:
 
     def is_in(self, data: bytes) -> bool:
         """Return whether the text is in the data."""
-        return self._is_in_lowered(data.lower())
+        lowered = data.lower()
+        return any(pattern.search(lowered) for pattern in self._patterns)
 
     def is_in_body(self, body: bytes, call_text: Callable[[], str]) -> bool:
         """Return whether the text is in a message's body, or in the call that is shown for it."""
-        lowered = body.lower()
-        if self._is_in_lowered(lowered):
+        if self.is_in(body):
             return True
-        if not self._may_be_in_call or not all(map(passes, self.sieves, repeat(lowered))):
+        if not self._may_be_in_call:
+            return False
+        lowered = body.lower()
+        if not all(passes(sieve, lowered) for sieve in self.sieves):
             return False
         return self.is_in(as_bytes(call_text()))
-
-    def _is_in_lowered(self, lowered: bytes) -> bool:
-        return any(map(re.Pattern.search, self._patterns, repeat(lowered)))
 
 
 def passes(sieve: Sieve, lowered: bytes) -> bool:
     """Return whether data, with its ASCII letters in lower case, passes a sieve."""
-    return any(map(lowered.__contains__, sieve))
+    return any(part in lowered for part in sieve)
 
 
 def as_bytes(text: str) -> bytes:
