@@ -42,7 +42,7 @@ _SENT_BYTES = 12                    # what INSPECT_WITH tells of each beyond, an
 _LEASE_WITH, _INSPECT_WITH, _DESCRIBE_WITH = map(int, (
     Operation.LEASE_WITH, Operation.INSPECT_WITH, Operation.DESCRIBE_WITH))
 ONE_ACK = Struct(">BIQQ")           # operation, number of receipts, message id, delivery
-_TOGETHER_MIN = 16                  # fewer receipts are acknowledged faster one by one
+_TOGETHER_MIN = 16                  # fewer receipts are acknowledged one by one
 _DECODED_LEASES_MAX = 512           # each takes at most about 1.5 KB
 
 # Queue, wait_ms, the limit that it exceeds or None, (count, lease_ms, consumer, is a LEASE_WITH).
