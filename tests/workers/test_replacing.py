@@ -80,6 +80,20 @@ class WithoutProcesses(BrokerCase):
             self.finish(1)
         self.assertEqual(self.ready(), "jojo")
 
+    def test_the_results_of_several_queues_are_one_transaction(self):
+        jobs = [self.client.queue(name).submit("") for name in ("jobs", "other")]
+        self.fill(2, ("jobs", "other"))
+        self.assertEqual(self.finish(2, JobResult(b"1")), [DONE] * 2)
+        self.assertEqual(self.requests(), ["EXECUTE LEASE_WITH LEASE_WITH"])
+        self.assertEqual([job.state() for job in jobs], ["done"] * 2)
+
+    def test_many_results_are_one_transaction(self):
+        jobs = [self.queue.submit("") for _ in range(17)]
+        self.fill(17)
+        self.assertEqual(self.finish(17, JobResult(b"1")), [DONE] * 17)
+        self.assertEqual(self.requests(), ["EXECUTE LEASE_WITH"])
+        self.assertEqual([job.state() for job in jobs], ["done"] * 17)
+
     def test_a_backlog_leaves_room_for_the_waiting_request_of_an_empty_queue(self):
         self.queue.enqueue_batch(["j"] * 9)
         self.client.queue("other").enqueue("o")
