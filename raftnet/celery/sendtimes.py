@@ -16,8 +16,9 @@ from celery import current_app
 from raftnet.celery.envelope import Envelope
 from raftnet.client import LeasedMessage
 from raftnet.client.values.receipts import sent_in_cluster_ms
+from raftnet.wire.celeryqueues import SENT_PROPERTY
 
-_SENT = "raftnet_sent"  # a property with the fields of a SendTime
+_SENT = SENT_PROPERTY  # a property with the fields of a SendTime
 _SUCCESSORS = "raftnet_successors"  # a property that is never stored; see `note_successors`
 _CHORD_UNLOCK = "celery.chord_unlock"  # its arguments hold a chord's body
 _NESTING = "replaced_task_nesting"  # how often `replace()` has led to a task

@@ -21,12 +21,13 @@ says how each operation is counted.
 from struct import Struct
 from struct import error as StructError
 
+from raftnet.errors import MalformedError
 from raftnet.machine import bulkenqueue
 from raftnet.machine.contents.message import Message
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.executor import Executor
 from raftnet.machine.operations.receives import BURIAL_WORK
-from raftnet.wire import alikeenqueues
+from raftnet.wire import alikeenqueues, restores
 from raftnet.wire.operations import LISTS, ROWS, Cost, Operation, Per, select
 from raftnet.wire.requests import REQUEST, REQUEST_HEAD_BYTES
 
@@ -271,7 +272,7 @@ class _Counter:
                 add_work, cost = _COUNTING[operation]  # one of the `add_` methods below
                 try:
                     add_work(self, cost, data, start, offset)
-                except IndexError, StructError:
+                except IndexError, StructError, MalformedError:
                     continue  # the command is truncated
 
     def _add_transaction(self, data: bytes, start: int, end: int) -> None:
@@ -505,6 +506,17 @@ class _Counter:
         else:
             self._add_serving_and_eviction(queue, count, end - start)
 
+    def add_restored(self, cost: Cost, data: bytes, start: int, end: int) -> None:
+        """Add the work of a RESTORE."""
+        options, count, _ = restores.take_options(data[start:end])
+        self._enqueued_count += count
+        self.only_plain_enqueues = False
+        is_plain = options == restores.RestoreOptions(options.queue)
+        self.work += count * (_NON_PLAIN_WORK if is_plain else _TAGS_WORK)
+        queue = self._executor.queues.by_name.get(options.queue)
+        if queue is not None:
+            self._add_serving_and_eviction(queue, count, end - start)
+
     def add_ticked(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the work of a schedule's TICK, which enqueues one message. If its queue is a topic,
         each subscriber gets a copy."""
@@ -551,6 +563,7 @@ _BY_UNIT = {
     Per.BYTE: None,
     Per.COMMAND: None,
     Per.ENQUEUED: _Counter.add_enqueued,
+    Per.RESTORED: _Counter.add_restored,
     Per.RECEIPT: _Counter.add_receipts,
     Per.READY: _Counter.add_counted,
     Per.RECEIVED: _Counter.add_received,

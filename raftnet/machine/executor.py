@@ -49,6 +49,7 @@ from raftnet.machine.operations.messageoperations import MessageOperations
 from raftnet.machine.operations.purgeredrive import PurgeRedrive
 from raftnet.machine.operations.queueoperations import QueueOperations
 from raftnet.machine.operations.receives import Receives
+from raftnet.machine.operations.restores import Restores
 from raftnet.machine.operations.schedules import Schedules
 from raftnet.machine.operations.throttle import Throttle
 from raftnet.machine.operations.tokens import TokenOperations, Tokens
@@ -119,7 +120,7 @@ class Executor:
                                      PurgeRedrive(self, self.deliveries), KvOperations(self),
                                      TokenOperations(self), self.topics, self.schedules,
                                      MessageOperations(self), MessageListing(self),
-                                     ShardReads(self))
+                                     Restores(self), ShardReads(self))
 
     def add_handlers(self, part: object) -> None:
         """Add the handlers of operations that need more of the machine than this object."""

@@ -1,8 +1,9 @@
-"""Recognizes the queues that Celery makes for itself, for remote control and events.
+"""What the rest of raftnet knows about Celery's queues and messages.
 
-Only the name distinguishes them from an application's queues, because Celery's workers store
-nothing else about them. Each kind of name has a random part, which a name that a person has chosen
-lacks. Any `global_keyprefix` may come first.
+Celery makes some queues for itself, for remote control and events. Only the name distinguishes them
+from an application's queues, because Celery's workers store nothing else about them. Each kind of
+name has a random part, which a name that a person has chosen lacks. Any `global_keyprefix` may come
+first.
 
 The state machine uses `is_celery_internal`, so a change to it needs a new state version.
 """
@@ -13,6 +14,10 @@ import re
 # after which an event expires.
 BACKLOG_MS = 2_000
 
+# The property of a task's message with the time at which it was sent (celery/sendtimes.py).
+SENT_PROPERTY = "raftnet_sent"
+
+_SEND_TIME = re.compile(rb'("%b":\[[0-9.]+)(?:,[0-9]+)?\]' % SENT_PROPERTY.encode())
 _UUID = rb"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 _REPLIES = re.compile(_UUID + rb"\.reply\.")  # UUID.reply.celery.pidbox
 _COMMANDS = re.compile(rb"\.pidbox\.[0-9a-f]{8}\Z")  # celery@HOST.celery.pidbox.5f0c9a1e
@@ -35,3 +40,10 @@ def is_celery_replies(name: bytes) -> bool:
     Each health check creates such a queue, with a name such as UUID.reply.celery.pidbox.
     """
     return name.endswith(b".pidbox") and bool(_REPLIES.search(name))
+
+
+def without_cluster_time(body: bytes) -> bytes:
+    """Return a message for an export. If it is a task of Celery, its send time by the cluster's
+    clock becomes 0, for unknown. Otherwise the task would count as sent at its import, and so would
+    run although it was revoked before."""
+    return _SEND_TIME.sub(rb"\1,0]", body)

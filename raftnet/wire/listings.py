@@ -18,6 +18,7 @@ request that waits for messages. The *replicated time* is the cluster's own cloc
 """
 
 import struct
+from collections.abc import Iterable
 from enum import IntEnum
 from typing import NamedTuple
 
@@ -68,6 +69,12 @@ _ROW = struct.Struct(">QBQIQQQ")  # sent, state, place, size, due, delivery, tak
 _WAITERS = struct.Struct(">QI")  # the number of all waiters, and of the listed ones
 _WAITER = struct.Struct(">IQ")  # count, lease_ms
 _NO_TAGS = fields.encode_text(b"") + _U64.pack(0)
+# A row of a *plain* message, which is ready and has only an id, a priority and a body. The padding
+# stands for the fields that are 0 or empty.
+_PLAIN_START = struct.Struct(">IQB14xI")  # the size of the rest, id, priority, the body's length
+_PLAIN_END = struct.Struct(">QBQI34x")  # sent, state, place, the body's length
+_PLAIN_END_ZEROS = bytes(34)
+PLAIN_ROW_BYTES = _PLAIN_START.size + _PLAIN_END.size  # without the body
 # The maximum size of a page without its rows.
 PAGE_BYTES_MAX = _HEAD.size + _POSITION.size + 1 + fields.TEXT_BYTES_MAX + _U32.size
 
@@ -145,6 +152,15 @@ class Page(NamedTuple):
     following: Position  # the `after` of the next page; START if there is none
     messages: list[Listed]
     waiting: int = 0  # how many of `counts.retrying` are waiting, if the query asked for that
+
+
+class PlainPage(NamedTuple):
+    """A Page whose messages have only an id and a body."""
+
+    counts: Counts
+    following: Position
+    ids: list[int]
+    bodies: list[bytes]
 
 
 class Waiter(NamedTuple):
@@ -238,6 +254,19 @@ def encode_row(inspected: tuple, numbers: tuple[int, ...], consumer: bytes, tags
     )
 
 
+def encode_plain_rows(messages: Iterable[tuple[int, int, int, bytes]]) -> list[bytes]:
+    """Return what `encode_row` would for each plain message: (id, priority, sent_ms, body)."""
+    start, end = _PLAIN_START.pack, _PLAIN_END.pack
+    rest_bytes = PLAIN_ROW_BYTES - _U32.size
+    ready = int(State.READY)
+    return [
+        start(rest_bytes + len(body), id, priority, len(body))
+        + body
+        + end(sent_ms, ready, id, len(body))
+        for id, priority, sent_ms, body in messages
+    ]
+
+
 def encode_page(
     now_ms: int, counts: Counts, following: Position, rows: list[bytes], waiting: int | None = None
 ) -> bytes:
@@ -275,6 +304,30 @@ def decode_page(payload: bytes) -> Page:
     if offset < len(payload):  # only if the query's `states` had a bit that asks for this count
         (waiting,) = fields.take_rest(_U64, payload, offset)
     return Page(now_ms, Counts(*counts), following, messages, waiting)
+
+
+def decode_plain_page(payload: bytes) -> PlainPage | None:
+    """Decode a page of ready messages much faster than `decode_page`. Return None if a message has
+    more than an id and a body."""
+    (_, *counts), offset = fields.take(_HEAD, payload, 0)
+    following, offset = _take_position(payload, offset)
+    (count,), offset = fields.take(_U32, payload, offset)
+    unpack, start_bytes, end_bytes = _PLAIN_START.unpack_from, _PLAIN_START.size, _PLAIN_END.size
+    rest_bytes = PLAIN_ROW_BYTES - _U32.size
+    has_zeros, after_id = payload.startswith, _U32.size + _U64.size
+    start_zeros = bytes(start_bytes - after_id - _U32.size)
+    ids, bodies = [], []
+    for _ in range(count):
+        if not has_zeros(start_zeros, offset + after_id):
+            return None
+        row_bytes, id, _, length = unpack(payload, offset)
+        body_end = offset + start_bytes + length
+        offset = body_end + end_bytes
+        if row_bytes != rest_bytes + length or not payload.endswith(_PLAIN_END_ZEROS, 0, offset):
+            return None
+        ids.append(id)
+        bodies.append(payload[body_end - length : body_end])
+    return PlainPage(Counts(*counts), following, ids, bodies)
 
 
 def _decode_row(row: bytes) -> Listed:

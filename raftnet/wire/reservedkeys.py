@@ -79,6 +79,7 @@ TICKS = KeyFamily("/ticks/", _DIGEST, Protection.ALWAYS)
 TRACEBACKS = KeyFamily("/tracebacks/", _HEX_8, Protection.NEVER)
 POOL_FIGURES = KeyFamily("/raftnet.pools/", _HEX_8, Protection.NEVER)
 HISTORY = KeyFamily("/raftnet.history/", "[0-9a-f]{12}", Protection.NEVER)
+IMPORT_POSITION = KeyFamily("/imported/", f"[0-9a-f]{{{DIGEST_LENGTH}}}", Protection.NEVER)
 SQS_QUEUE = KeyFamily("/sqs", "", Protection.NEVER)
 SQS_MOVES = KeyFamily("/sqs-moves", "", Protection.NEVER)
 
@@ -102,6 +103,12 @@ GUARDED = [
     *(family for family in FAMILIES if family.name_pattern in (_ID, _ID_AND_SUBKEY)),
     HISTORY,
     DECLARED_SCHEDULES,
+]
+
+# The families that refer to message ids, or to the work of one cluster. An export omits their keys.
+NOT_EXPORTED = [
+    *(family for family in FAMILIES if family.name_pattern in (_ID, _ID_AND_SUBKEY)),
+    *(HELD, UNIQUE, TICKS, TRACEBACKS, POOL_FIGURES, HISTORY, IMPORT_POSITION, SQS_MOVES),
 ]
 
 ZATT_PREFIX = b"zatt/"  # begins the keys of zatt's dictionary, which have no owner

@@ -14,7 +14,7 @@ from raftnet.errors import MalformedError
 from raftnet.machine.machine import Applied
 from raftnet.raft.entry import Entry
 from raftnet.wire import (commands, jobs, messagecommands, queuecommands, queueresults, receives,
-                          requests, transactions)
+                          requests, restores, transactions)
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Outcome
@@ -152,6 +152,15 @@ def _of_sent(send: jobs.Send, payload: bytes, message_id: int) -> Iterator[Touch
                         ttl_ms=send.ttl_ms, group=send.group, keep_ms=send.keep_ms)
 
 
+def _of_restore(piece: bytes, payload: bytes, message_id: int) -> Iterator[Touch]:
+    options, messages = restores.decode_restore(piece)
+    place = message_id - commands.decode_enqueue_result(payload)
+    if 0 <= place < len(messages):
+        yield Touch(CAME, options.queue, messages[place], span_ms=options.delay_ms,
+                    priority=options.priority, ttl_ms=options.ttl_ms, group=options.group,
+                    keep_ms=options.keep_ms)
+
+
 def _of_dequeue_result(payload: bytes, message_id: int, queue: bytes) -> Iterator[Touch]:
     for number, message in commands.decode_messages(payload):
         if number == message_id:
@@ -286,5 +295,5 @@ _TOUCHES = {
     Operation.REDRIVE: _of_redrive, Operation.EXECUTE: _of_execute,
     Operation.TRANSACT: _of_transact, Operation.SEND: _of_send, Operation.ACK_WITH: _of_ack_with,
     Operation.CANCEL_MESSAGES: _of_ids, Operation.PROMOTE: _of_ids,
-    Operation.PROMOTE_WITH: _of_promote_with,
+    Operation.PROMOTE_WITH: _of_promote_with, Operation.RESTORE: _of_restore,
     Operation.RECEIVE: _of_receive, Operation.SETTLE: _of_settle}

@@ -1,15 +1,17 @@
 """The reference model of enqueues and topics. It shares no code with raftnet/machine."""
 
 from collections.abc import Callable
+from dataclasses import replace
 
-from raftnet.wire import commands, jobs, queuecommands, queueresults, topics
+from raftnet.wire import commands, jobs, queuecommands, queueresults, restores, topics
 from raftnet.wire.commands import Status
 from raftnet.wire.jobs import Send
 from raftnet.wire.operations import Operation
 from raftnet.wire.pages import ROWS_MAX, Cursor, encode_page, encode_pair
 from raftnet.wire.queuecommands import Overflow, Setting
-from raftnet.wire.queueresults import Reason
-from tools.simulation.referencequeues import Known, ReferenceQueues
+from raftnet.wire.queueresults import Event, Reason
+from raftnet.wire.restores import RestoreOptions
+from tools.simulation.referencequeues import Known, Message, ReferenceQueues
 from tools.simulation.referencerequest import (
     EMPTY,
     OK,
@@ -120,6 +122,60 @@ class ReferenceEnqueues(ReferenceQueues):
         return self._make_room(name, send.messages, send.group) or [
             self.add(name, body, send) for body in send.messages
         ]
+
+    # --- imported messages
+
+    def prepare_restore(self, command: bytes) -> Prepared:
+        """Prepare a RESTORE, which has the limits of a SEND."""
+        options, bodies = restores.decode_restore(command)
+        numbers = options.priority, options.delay_ms, options.ttl_ms
+        checked = self.checked_send(Send(options.queue, bodies, *numbers, keep_ms=options.keep_ms))
+        if checked[0] != OK:
+            return checked
+        return OK, lambda: self._restore(options, bodies)
+
+    def _restore(self, options: RestoreOptions, bodies: list[bytes]) -> Result:
+        name = options.queue
+        self.make(name)
+        is_job = options.keep_ms and not options.origin
+        if is_job and (text := self.why_no_jobs(name, len(bodies))):
+            return self.text(*over_limit(text))
+        ids = [self.number() for _ in bodies]
+        for number, body in zip(ids, bodies, strict=True):
+            self.came[number] = name
+            self._restore_one(options, Message(number, number, body, options.priority))
+        return OK, commands.encode_enqueue_result(ids[0])
+
+    def _restore_one(self, options: RestoreOptions, message: Message) -> None:
+        name, origin, group = options.queue, options.origin, options.group
+        due_ms = self.now_ms + options.delay_ms
+        message = replace(
+            message,
+            expires_ms=due_ms + options.ttl_ms if options.ttl_ms else 0,
+            sent_ms=self.now_ms,
+            origin=origin,
+            group=group,
+            keep_ms=options.keep_ms,
+            waited=options.delivered and not origin,
+        )
+        if origin:
+            event = Event(0, self.now_ms, self.index, 0, Reason.REJECTED, b"", options.reason)
+            message = replace(message, history=(event,))
+        delay_ms = options.delay_ms
+        if delay_ms and (origin or options.delivered):
+            joins = bool(group) and not origin
+            if joins and (not self._has_place(name, group) or self.behind(name, group)):
+                delay_ms = 0
+            else:
+                message = replace(
+                    message, place=self.number(), inside=joins, retrying=True, waiting=True
+                )
+        if not origin:
+            self.enter(name, message, delay_ms)
+        elif delay_ms:
+            self.make(name).delayed.append((due_ms, message))
+        else:
+            self.make(name).ready.append(message)
 
     # --- maxima
 

@@ -42,6 +42,7 @@ class State(ReferenceSchedules, ReferenceReceives, ReferenceMessages, ReferenceT
             Operation.QUEUES: self._prepare_queues,
             Operation.ENQUEUE_WITH: self.prepare_send,
             Operation.SEND: self.prepare_send,
+            Operation.RESTORE: self.prepare_restore,
             Operation.LEASE: self.prepare_take,
             Operation.ACK: self._prepare_ack,
             Operation.ACK_WITH: self._prepare_ack_with,

@@ -54,7 +54,7 @@ def read_lines(descriptor: int,
                too_long: Callable[[int], None] | None = None,
                encoding: str | None = None) -> Iterator[bytes | None]:
     """The lines that the descriptor gives, as `split_lines` yields them."""
-    return split_lines(_pieces(descriptor), too_long, encoding)
+    return split_lines(read_blocks(descriptor), too_long, encoding)
 
 
 def split_lines(pieces: Iterable[bytes | None],
@@ -113,7 +113,7 @@ def _pass_over(number: int, line_bytes_max: int, too_long: Callable[[int], None]
     too_long(number)
 
 
-def _pieces(descriptor: int) -> Iterator[bytes | None]:
+def read_blocks(descriptor: int) -> Iterator[bytes | None]:
     """What it gives; a None each time when nothing has come yet."""
     if _has_come(descriptor, 0) is None:
         yield from _pieces_of_thread(descriptor)

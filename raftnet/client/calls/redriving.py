@@ -28,7 +28,7 @@ _LIMITS = MachineConfig()
 _LOOKUPS_MAX = 100  # with more ids, one listing of the queue replaces a request for each id
 _KEYS_PAGE = 20  # few, because a listing also returns the values
 _NAMED_MAX = 5  # ids in the error
-_IN_EVERY_CALL = b'"task"'  # a message without this text is no task's call, so it has no steps
+IN_EVERY_CALL = b'"task"'  # a message without this text is no task's call, so it has no steps
 
 _Jobs = dict[bytes, list[int]]  # the ids of messages, by their own queue
 
@@ -136,18 +136,18 @@ def _workflows_among(queue: bytes, own_queue: bytes, ids: list[int]) -> Steps[li
     """Return the ids of the workflows among these messages of `queue`."""
     owner = as_text(own_queue)
     try:
-        with_steps = yield from _with_key(STEPS.key(owner), ids, _has_steps)
-        with_events = yield from _with_key(EVENTS.key(owner), ids, lambda _inbox: True)
+        with_steps = yield from with_key(STEPS.key(owner), ids, has_steps)
+        with_events = yield from with_key(EVENTS.key(owner), ids, lambda _inbox: True)
     except RefusedError, NoAnswerError:
         # The own queue is outside the token's prefix, or its shard is down.
-        calls = yield from _list(_query(queue)._replace(find=_IN_EVERY_CALL))
+        calls = yield from _list(_query(queue)._replace(find=IN_EVERY_CALL))
         if set(ids).isdisjoint(calls[own_queue]):
             return []
         raise
     return sorted(with_steps | with_events)
 
 
-def _with_key(folder: str, ids: list[int], accepts: Callable[[bytes], bool]) -> Steps[set[int]]:
+def with_key(folder: str, ids: list[int], accepts: Callable[[bytes], bool]) -> Steps[set[int]]:
     """Return the ids for which the key `folder` + id exists, and has a value that `accepts` takes.
 
     Each page begins at the next id, so that the keys of most other jobs are skipped. A transaction
@@ -177,7 +177,7 @@ def _just_before(digits: bytes) -> bytes:
     return digits[:-1] + bytes([digits[-1] - 1, 0xFF])
 
 
-def _has_steps(head_value: bytes) -> bool:
+def has_steps(head_value: bytes) -> bool:
     """Return whether a job has stored a step or wait. A plain task's key only counts attempts."""
     try:
         head = Head.decode(head_value)

@@ -54,26 +54,37 @@ def schedule(
     ttl_s: Time,
 ) -> Command[bool]:
     """Add or replace a schedule, and return whether that changed anything."""
+    stored = checked(queue, name, message, every_s, cron, zone, group, priority, ttl_s)
+    return Command(schedules.encode_schedule(stored), read_changed)
+
+
+def checked(
+    queue: bytes,
+    name: str | bytes,
+    message: str | bytes,
+    every_s: Time | None,
+    cron: str | None,
+    zone: Zone | None,
+    group: Tag | None,
+    priority: int,
+    ttl_s: Time,
+) -> schedules.Schedule:
+    """Return a schedule as the cluster stores it. Raises MalformedError."""
     from raftnet.input.timetable import checked_rule  # slow to load, seldom needed
 
     interval_s = None
     if every_s is not None:
         interval_s = to_seconds(every_s, "every_s")
     rule, zone = checked_rule(interval_s, cron, zone)
-    return Command(
-        schedules.encode_schedule(
-            schedules.Schedule(
-                queue,
-                short_name(name, "a schedule's name"),
-                rule.encode(),
-                zone.encode(),
-                group_name(group),
-                check_priority(priority),
-                bounded_milliseconds(ttl_s, "ttl_s", "ttl_ms_max"),
-                message_data(message),
-            )
-        ),
-        read_changed,
+    return schedules.Schedule(
+        queue,
+        short_name(name, "a schedule's name"),
+        rule.encode(),
+        zone.encode(),
+        group_name(group),
+        check_priority(priority),
+        bounded_milliseconds(ttl_s, "ttl_s", "ttl_ms_max"),
+        message_data(message),
     )
 
 
@@ -84,7 +95,7 @@ def unschedule(queue: bytes, name: str) -> Command[bool]:
     return Command(schedules.encode_schedule(removed), read_changed)
 
 
-def get(queue: bytes, name: str) -> Steps[schedules.Schedule | None]:
+def get(queue: bytes, name: str | bytes) -> Steps[schedules.Schedule | None]:
     """Return a schedule with its message, if it exists."""
     _, rows = yield read(
         schedules.encode_schedule_get(queue, short_name(name, "a schedule's name")),

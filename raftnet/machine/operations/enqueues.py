@@ -240,13 +240,14 @@ class Enqueues:
         _, delay_ms, _, tags = options
         return pager.page_out_all((name,) if delay_ms or group_of(tags) else name, messages)
 
-    def add(self, name: bytes, queue: Queue, messages: list[Body], options: Options) -> None:
+    def add(self, name: bytes, queue: Queue, messages: list[Body], options: Options,
+            uses_queue_ttl: bool = True) -> None:
         """Add messages for which there is room. They take the next ids."""
         executor, deliveries = self._executor, self._deliveries
         if not messages:
             return
         priority, delay_ms, ttl_ms, tags = options
-        if not ttl_ms and queue.settings is not None:
+        if not ttl_ms and queue.settings is not None and uses_queue_ttl:
             ttl_ms = queue.settings.ttl_ms
         if not (priority or delay_ms or ttl_ms or tags):
             executor.append(name, queue, messages)

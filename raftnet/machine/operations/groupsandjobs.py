@@ -73,19 +73,25 @@ class GroupsAndJobs:
         """Make a message ready. The message goes behind instead if its group is full, or if other
         messages of the group are behind already."""
         group = message.group
-        if group:
-            if queue.groups is None:
-                queue.groups = Groups()
-            groups = queue.groups
-            inside_count = groups.inside.get(group, 0)
-            # A group with no message inside has none behind either.
-            if inside_count and (
-                inside_count >= _limit_of(queue) or groups.first_behind(group) is not None
-            ):
-                self._put_behind(name, queue, message)
-                return
-            self._count(groups, group, 1)
-        self._executor.deliveries.put(name, queue, message)
+        if group and not self.admit(queue, group):
+            self._put_behind(name, queue, message)
+        else:
+            self._executor.deliveries.put(name, queue, message)
+
+    def admit(self, queue: Queue, group: bytes) -> bool:
+        """Count one more message as inside a group, if the group has room and no message is behind.
+        Return whether it did."""
+        if queue.groups is None:
+            queue.groups = Groups()
+        groups = queue.groups
+        inside_count = groups.inside.get(group, 0)
+        # A group with no message inside has none behind either.
+        if inside_count and (
+            inside_count >= _limit_of(queue) or groups.first_behind(group) is not None
+        ):
+            return False
+        self._count(groups, group, 1)
+        return True
 
     def take_in(self, queue: Queue, message: Message) -> None:
         """Move a message from behind to inside its group, even if the group is full. A RECEIVE with

@@ -18,7 +18,7 @@ too.
 
 from collections.abc import Iterable, Iterator
 from heapq import merge
-from itertools import islice
+from itertools import chain, islice, repeat
 from typing import TYPE_CHECKING
 
 from raftnet.machine.contents import plainbyid
@@ -26,6 +26,7 @@ from raftnet.machine.contents.groups import was_delivered
 from raftnet.machine.contents.leases import Lease, Leases
 from raftnet.machine.contents.message import Message, Waiting
 from raftnet.machine.contents.queue import Queue
+from raftnet.machine.contents.senttimes import Finder
 from raftnet.machine.operations.handlers import (
     LIMIT,
     MALFORMED,
@@ -35,7 +36,7 @@ from raftnet.machine.operations.handlers import (
     Result,
     handles,
 )
-from raftnet.machine.paging.page import Body
+from raftnet.machine.paging.page import Body, PagedBody
 from raftnet.wire import commands, listings
 from raftnet.wire.listings import DELAYED, START, Counts, Position, Query, State, Waiter
 from raftnet.wire.operations import Operation
@@ -141,6 +142,13 @@ class MessageListing:
 
         rows: list[bytes] = []
         last_examined = None
+        if states & _READY and not (text or query.id):
+            first = list(islice(candidates, limit))
+            rows = _plain_rows(queue, first, query, room, work_left)
+            if rows:  # the loop only has to see whether another page follows
+                last_examined = first[-1]
+            else:
+                candidates = chain(first, candidates)
         continue_after = START  # the empty position; in a result, it means that no page follows
         for found in candidates:
             if last_examined is not None and (work_left <= 0 or len(rows) == limit):
@@ -290,6 +298,32 @@ def _delayed(entry: tuple[int, int, Message]) -> Found:
     if was_delivered(message):
         return _RETRYING, place, message.priority, message, due_ms
     return _SCHEDULED, place, message.priority, message, due_ms
+
+
+def _plain_rows(
+    queue: Queue, candidates: list[Found], query: Query, room: int, work_max: int
+) -> list[bytes]:
+    """Return the rows of all candidates, faster than `_encode_row` does. Return [] unless all are
+    plain, and certainly fit into the page without a cut."""
+    stored = [found[3] for found in candidates]
+    if not stored or not {bytes, PagedBody}.issuperset(map(type, stored)):
+        return []
+    sizes = list(map(len, stored))  # type: ignore[arg-type]
+    total_size = sum(sizes)
+    if (
+        max(sizes) > query.body_bytes_max
+        or total_size + len(sizes) * listings.PLAIN_ROW_BYTES > room
+        or len(sizes) + total_size // _BYTES_PER_WORK > work_max
+    ):
+        return []
+    _, ids, priorities, bodies, _ = zip(*candidates, strict=True)
+    if any(priorities):
+        sent_times = map(queue.sent_ms, ids, priorities)
+    else:
+        sent_times = map(Finder().time_of, repeat(queue.sent), ids)
+    return listings.encode_plain_rows(
+        zip(ids, priorities, sent_times, map(bytes, bodies), strict=True)
+    )
 
 
 # --- one message

@@ -48,6 +48,7 @@ from raftnet.wire import (
     kvcommands,
     moves,
     queuecommands,
+    restores,
     schedules,
     topics,
     transactions,
@@ -390,6 +391,17 @@ class Growth:
                 self.others += size + min(count, awaited) * LEASE_BYTES
             self.targets[target] = queue  # the reserve of a full node checks their sizes
 
+    def _restore(self, command: bytes) -> None:
+        """Count imported messages. A topic does not forward them, but they count as if it did."""
+        options, count, _ = restores.take_options(command)
+        extra_bytes = _tag_bytes(options.queue, options.group, bool(options.keep_ms))
+        if options.origin:
+            extra_bytes += EVENT_BYTES + len(options.origin) + len(options.reason)
+        if extra_bytes or options.delivered or options.delay_ms or options.ttl_ms:
+            extra_bytes += SPECIAL_BYTES
+        self._deliver(options.queue, count, len(command), options.priority, extra_bytes)
+        self.largest = max(self.largest, len(command))
+
     def _tick(self, command: bytes) -> None:
         """Count the message that a schedule enqueues."""
         tick = schedules.decode_tick(command)
@@ -585,6 +597,16 @@ class Growth:
         self.others += _RECORD_FACTOR * len(command) + RECORD_BYTES
 
 
+def _tag_bytes(queue: bytes, group: bytes, keeps_result: bool) -> int:
+    """Return the memory for a message's group, and for the key of its result."""
+    size = 0
+    if group:
+        size += GROUP_BYTES + 2 * len(group)  # allow for two copies of the name
+    if keeps_result:
+        size += KEY_BYTES + len(queue)  # the key's name includes the queue's name
+    return size
+
+
 def _decode_head(command: bytes) -> _Head:
     """Decode the *head* of an enqueue: the fields before its messages.
 
@@ -599,12 +621,8 @@ def _decode_head(command: bytes) -> _Head:
     extra_per_message = 0
     if command[0] == _SEND:  # it has two more fields before its options
         group, offset = take_text(command, offset)
-        if group:
-            extra_per_message = GROUP_BYTES + 2 * len(group)  # allow for two copies of the name
-        # The next 8 bytes say how long to keep the result of processing each message. Unless they
-        # are 0, that result gets a key, whose name includes the queue's name.
-        if any(command[offset : offset + 8]):
-            extra_per_message += KEY_BYTES + len(name)
+        # The next 8 bytes say how long to keep the result of processing each message.
+        extra_per_message = _tag_bytes(name, group, any(command[offset : offset + 8]))
         offset += 8
     priority, delay_ms, ttl_ms, count = _options(command, offset)
     offset += 21  # the size of the options
@@ -623,6 +641,7 @@ def _decode_head(command: bytes) -> _Head:
 _BY_KIND: dict[Memory, Callable[[Growth, bytes], None]] = {
     Memory.NONE: Growth._nothing,
     Memory.ADDS: Growth._enqueue,
+    Memory.RESTORES: Growth._restore,
     Memory.TICKS: Growth._tick,
     Memory.TAKES: Growth._take,
     Memory.READS: Growth._read,
