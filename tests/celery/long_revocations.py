@@ -15,6 +15,7 @@ from raftnet.celery import failures, revocations, sendtimes
 from raftnet.client import Client, NoAnswerError
 from tests.celery.project import LIMIT_S, Project, url_of, wait_until_empty
 from tests.celery.shop import become, echo, note, note_and_retry, send
+from tests.support import launch
 from tools.processes import LocalCluster
 
 DAY_S = 24 * 3600
@@ -83,6 +84,20 @@ class OneCluster(RevocationCase):
             with clock(-DAY_S):
                 note.apply_async([task_id], task_id=task_id, countdown=SOON_S)
         self.assertCountEqual(self.runs(), task_ids)
+
+    def test_tasks_and_revocations_that_were_imported(self):
+        note.apply_async(["revoked"], task_id="report", countdown=SOON_S)
+        self.revoke("report")
+        note.apply_async(["sent again"], task_id="report", countdown=SOON_S)
+        chord([echo.si(1), echo.si(2)], note.si("chord")).delay()
+        selection = "-q", self.queue.name, "--keys", self.prefix
+        exported = launch.mqclient(self.cluster.addresses, "export", *selection)
+        self.queue.purge()
+        for key, _, _ in list(self.client.kv_list(self.prefix)):
+            self.client.kv_delete(key)
+        imported = launch.mqclient(self.cluster.addresses, "import", "-", given=exported.stdout)
+        self.assertEqual((exported.returncode, imported.returncode), (0, 0), imported.stderr)
+        self.assertCountEqual(self.runs(), ["sent again", "chord"])
 
     def test_a_worker_that_remembers_the_id(self):
         self.project.start_worker("--pool", "prefork", concurrency=1)

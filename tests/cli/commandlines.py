@@ -65,7 +65,9 @@ class CommandLineCase(unittest.TestCase):
     @staticmethod
     def stdin_with_a_pause(before: bytes, after: bytes) -> contextlib.AbstractContextManager:
         """Within it, `enqueue -` of `run_words` reads these from a producer that pauses."""
-        return mock.patch.object(lineinput, "read_blocks", lambda _: iter((before, None, after, b"")))
+        return mock.patch.object(
+            lineinput, "read_blocks", lambda _: iter((before, None, after, b""))
+        )
 
     def run_on_terminal(self, *words: str, stderr=None) -> tuple[int, str]:
         """(exit status, all that a terminal gets) of the command line, run in this process."""

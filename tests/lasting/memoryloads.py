@@ -22,6 +22,7 @@ from raftnet.wire import (
     queuecommands,
     queueresults,
     receives,
+    restores,
     schedules,
     tokens,
     topics,
@@ -172,6 +173,21 @@ def jobs_in_groups(run):
             )
         ],
     )
+
+
+@load(Op.RESTORE)
+def imported_messages(run):
+    """Dead letters with reasons of their own, and jobs that hold up their groups."""
+
+    def commands_of(number):
+        name = long_name(number)
+        dead = restores.RestoreOptions(JOBS, origin=name, reason=name, ttl_ms=HOUR_MS)
+        waiting = restores.RestoreOptions(
+            JOBS, group=name, delivered=True, delay_ms=HOUR_MS, keep_ms=HOUR_MS
+        )
+        return [restores.encode_restore(options, small(10_000)) for options in (dead, waiting)]
+
+    yield from repeat(run, commands_of)
 
 
 @load(Op.KV_PUT, Op.KV_DELETE)

@@ -1,6 +1,6 @@
 """The program's readers and writers for the layouts of single messages and listings."""
 
-from raftnet.wire import commands, listings, messagecommands, queueresults
+from raftnet.wire import commands, listings, messagecommands, queueresults, restores
 from raftnet.wire.listings import Counts, Position, Query, State
 from tests.wire.document import DOCUMENT, fill
 from tests.wire.layoutkinds import of_command, of_tuple
@@ -57,11 +57,24 @@ def _encode_promote_with(queue, ids, *delay):
     return messagecommands.encode_promote(queue, ids, messagecommands.NewDelay(*delay))
 
 
+def _restore_values(command):
+    options, messages = restores.decode_restore(command)
+    return *options, messages
+
+
+def _encode_restore(*values):
+    return restores.encode_restore(restores.RestoreOptions(*values[:-1]), values[-1])
+
+
 # fmt: off
 MESSAGE_LAYOUTS = {
     ("PROMOTE_WITH",): of_command(
         _promote_with_values, _encode_promote_with, "queue ids delay_ms since_enqueue", ("count",),
         count=2, ids=([7, 5], (7, 5))),
+    ("RESTORE",): of_command(
+        _restore_values, _encode_restore, f"{' '.join(restores.RestoreOptions._fields)} messages",
+        ("count", "lengths"), delivered=True, count=2, lengths=[1, 2],
+        messages=(b"xyz", [b"x", b"yz"])),
     ("CANCEL_MESSAGES",): of_command(
         messagecommands.decode_ids, messagecommands.encode_cancel_messages, "queue ids", ("count",),
         count=2, ids=([7, 5], (7, 5))),

@@ -31,6 +31,7 @@ from raftnet.raft.entry import PAYLOAD_BYTES_MAX, EntryKind, decode_entry, encod
 from raftnet.raft.entry import HEADER_BYTES as ENTRY_HEADER_BYTES
 from raftnet.raft.membership import QuorumRule, decode_membership, quorum
 from raftnet.storage import metafile, records, snapshot
+from raftnet.wire import restores
 from raftnet.wire import (address, auth, commands, durations, frames, jobs, joining, kvcommands,
                           listings, messagecommands, moves, pages, queuecommands, queueresults,
                           receives, requests, schedules, snapshots, statistics, tokens, topics,
@@ -334,6 +335,7 @@ class TablesTest(unittest.TestCase):
             Operation.PROMOTE: messagecommands.encode_promote(b"q", [1]),
             Operation.PROMOTE_WITH: messagecommands.encode_promote(
                 b"q", [1], messagecommands.NewDelay(1)),
+            Operation.RESTORE: restores.encode_restore(restores.RestoreOptions(b"q"), [b"m"]),
             Operation.LIST_MESSAGES: listings.encode_list_messages(listings.Query(b"q")),
             Operation.RECEIVE: receives.encode_receive(b"q", 1, 0, 1, b"", receives.LATE),
             Operation.SETTLE: receives.encode_settle(receives.Settle(b"q", [(1, 1)], None)),

@@ -11,8 +11,8 @@ from raftnet.cli.display.emptyhint import say_why_empty
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
 from raftnet.cli.lines import lineplace, outputpipe
 from raftnet.cli.lines.following import Following
+from raftnet.cli.lines.plainlines import PlainLines
 from raftnet.cli.output import Output
-from raftnet.cli.terminal.results import body_lines
 from raftnet.client.client import Client
 from raftnet.client.core.resume import is_of
 from raftnet.client.values.checks import check_receipt_count, message_data, to_bytes
@@ -191,7 +191,7 @@ def tell_taken(client: Client, pieces: Iterator[list], arguments: argparse.Names
                as_object: Callable[[Message], dict]) -> int:
     """Print the messages of each request before the next one tells the cluster that they have
     arrived."""
-    listed = output.json_list()
+    listed, lines = output.json_list(), PlainLines(output)
     told, asked_with = 0, ""
     try:
         for messages in pieces:
@@ -199,7 +199,7 @@ def tell_taken(client: Client, pieces: Iterator[list], arguments: argparse.Names
             if output.as_json:
                 listed.add([as_object(message) for message in messages])
             else:
-                output.write(body_lines(map(as_line, messages)))
+                lines.write(list(map(as_line, messages)))
             output.printed_token = token
             told += len(messages)
             asked_with = output.resumed_with

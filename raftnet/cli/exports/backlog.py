@@ -28,6 +28,7 @@ from raftnet.wire.listings import REASON_WORDS, START, Counts, Listed, Page, Pla
 from raftnet.wire.restores import RestoreOptions
 
 _LIMITS = MachineConfig()
+_PAGE_MESSAGES = _LIMITS.shown_count_max
 _MESSAGE_BYTES_MAX = WireConfig().message_bytes_max
 _REMEMBERED_MAX = 250_000  # ids of leased and delayed messages; the first are due first
 _POSTPONED_BYTES_MAX = 8 * MIB  # in memory; the rest goes to a temporary file
@@ -78,7 +79,7 @@ class Backlog:
     def _in_state(self, state: State) -> Iterator[list[str]]:
         if self._counts is not None and not self._counts.of(state):
             return
-        query = Query(self._queue, state, events_max=1, limit=_LIMITS.shown_count_max)
+        query = Query(self._queue, state, events_max=1, limit=_PAGE_MESSAGES)
         while True:
             page = self._read_page(query)
             self.has_changed |= self._counts not in (None, page.counts)

@@ -22,10 +22,11 @@ from collections.abc import Callable
 from raftnet.cli import arguments as kinds
 from raftnet.cli.exitstatus import DONE, INTERRUPTED, NOTHING_THERE
 from raftnet.cli.lines.outputpipe import output_pipe
+from raftnet.cli.lines.plainlines import PlainLines
 from raftnet.cli.nextcommand import command_again
 from raftnet.cli.output import Output
 from raftnet.cli.terminal.interrupts import Interrupts
-from raftnet.cli.terminal.results import body_lines, json_text
+from raftnet.cli.terminal.results import json_text
 from raftnet.client import pacing
 from raftnet.client.client import Client
 from raftnet.client.core.unreachable import stay_silent
@@ -66,6 +67,7 @@ class Following:
         self._client = client
         self._arguments = arguments
         self._output = output
+        self._lines = PlainLines(output)
         self._queue = arguments.queue
         self._remaining: int | None = None  # the messages still to dequeue; None without -n
         if not isinstance(arguments.count, kinds.Unsaid):  # the user has typed -n
@@ -190,7 +192,7 @@ class Following:
                 [json_text(message_object(message), self._output.stdout) for message in messages]
             )
         elif messages:
-            self._output.write(body_lines([message.data for message in messages]))
+            self._lines.write([message.data for message in messages])
         self._dequeued += len(messages)
         if self._remaining is not None:
             self._remaining -= len(messages)

@@ -51,15 +51,12 @@ def starting_at(level: Level, place: int, count: int) -> Iterator[tuple[int, Bod
     bodies = level.messages
     if not ids or place > ids[-1]:
         return iter(())
-    # Rotate `ids` in place until `place` is near its front, at the index `start`.
-    rotated, start = _advance(ids, rotated=0, place=place)
-    end = min(start + count, len(ids) - rotated)  # stop before the items now at the end
-    bodies.rotate(-rotated)  # to match `ids`
-    found_ids = list(islice(ids, start, end))
-    found_bodies = list(islice(bodies, start, end))
-    ids.rotate(rotated)
-    bodies.rotate(rotated)
-    return zip(found_ids, found_bodies, strict=True)
+    # Ids rise by at least 1, which narrows the search. If they are consecutive, it needs no step.
+    lowest = max(len(ids) - 1 - (ids[-1] - place), 0)
+    highest = min(max(place - ids[0], 0), len(ids) - 1)
+    start = bisect_left(ids, place, lowest, highest)
+    count = min(count, len(ids) - start)
+    return zip(_slice(ids, start, count), _slice(bodies, start, count), strict=True)
 
 
 def take_out(queue: Queue, ids: list[int]) -> list[PlainItem]:
@@ -149,6 +146,14 @@ def _advance(stored_ids: deque[int], rotated: int, place: int) -> tuple[int, int
         stored_ids.rotate(-_STEP)
         rotated += _STEP
     return rotated, bisect_left(stored_ids, place, 0, min(_STEP, size - rotated))
+
+
+def _slice[Item](column: deque[Item], start: int, count: int) -> list[Item]:
+    """Return `count` items from the position `start` on, which must all exist."""
+    column.rotate(-start)
+    items = list(islice(column, count))
+    column.rotate(start)
+    return items
 
 
 def _remove(column: deque, positions: list[int]) -> list:

@@ -41,6 +41,21 @@ class ListingTest(MessageCase):
         self.assertEqual(state_of(self.machine), before)
         self.assertEqual(self.page(b"none"), (0, Counts(), START, [], 0))
 
+    def test_pages_of_plain_messages_equal_those_of_a_search_that_finds_all(self):
+        chance = random.Random(1)
+        for step in range(30):
+            self.clock(step * 10)
+            bodies = [b"x" * chance.choice((1, 5, 3_000)) for _ in range(chance.randint(1, 5))]
+            self.send(*bodies, queue=chance.choice((b"q", b"q", b"gaps")), priority=step % 7 // 6)
+        for query in ({"limit": 7}, {"limit": 1_000}, {"limit": 7, "body_bytes_max": 5}):
+            after = None
+            while after != START:
+                page = self.page(after=after or START, **query)
+                searched = self.page(after=after or START, find=b"x", **query)
+                self.assertEqual(page, searched)
+                self.assertEqual(list(map(vars, page.messages)), list(map(vars, searched.messages)))
+                after = page.following
+
     def test_an_id_is_found_in_any_state(self):
         self.clock(10)
         ids = self.fill()

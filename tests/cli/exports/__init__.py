@@ -1,0 +1,1 @@
+"""`raftnet export` and `raftnet import`."""
