@@ -32,6 +32,7 @@ _ROWS = {
     keys.TRACEBACKS: _Row("QUEUE", "HASH", "a traceback"),
     keys.POOL_FIGURES: _Row("QUEUE", "RANDOM", "a worker pool's figures"),
     keys.HISTORY: _Row("QUEUE", "OFFSET", "records of finished jobs"),
+    keys.IMPORT_POSITION: _Row("QUEUE", "DIGEST", "the position of an import"),
     keys.SQS_QUEUE: _Row("QUEUE", "", "the attributes and tags of an SQS queue"),
     keys.SQS_MOVES: _Row("QUEUE", "", "SQS's moves of dead letters"),
     keys.DECLARED_SCHEDULES: _Row("APP", "", "the queues that have the app's declared schedules"),

@@ -156,7 +156,7 @@ class ReferenceEnqueues(ReferenceQueues):
             origin=origin,
             group=group,
             keep_ms=options.keep_ms,
-            waited=options.delivered and not origin,
+            waited=bool(options.delivered and options.ttl_ms and not origin),
         )
         if origin:
             event = Event(0, self.now_ms, self.index, 0, Reason.REJECTED, b"", options.reason)

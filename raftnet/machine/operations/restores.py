@@ -60,7 +60,8 @@ class Restores:
         as_enqueued = options.priority, options.delay_ms, options.ttl_ms, tags
         bodies = executor.enqueues.bodies_of(name, messages, as_enqueued)
         first_id = executor.next_message_id
-        if options.origin or options.delivered:
+        # An earlier delivery matters only during a delay, and when the time to live ends.
+        if options.origin or (options.delivered and (options.delay_ms or options.ttl_ms)):
             self._add_with_past(queue, bodies, options, tags)
         else:
             executor.enqueues.add(name, queue, bodies, as_enqueued, uses_queue_ttl=False)
@@ -71,7 +72,7 @@ class Restores:
     ) -> None:
         """Add dead letters, or messages on which work has begun. They take the next ids."""
         executor = self._executor
-        events = history.WAITED
+        events = history.WAITED if options.ttl_ms else ()
         if options.origin:
             event = Event(
                 0, executor.now_ms, executor.index, 0, Reason.REJECTED, b"", options.reason

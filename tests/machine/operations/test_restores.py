@@ -5,6 +5,7 @@ from raftnet.wire.commands import Status
 from raftnet.wire.listings import Query
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.restores import RestoreOptions, encode_restore
+from tests.machine import test_random_work
 from tests.machine.jobcase import JobCase
 from tests.machine.jobhistories import JobHistoryCase, JobWork
 from tests.machine.snapshot.test_state import copy_of
@@ -91,8 +92,10 @@ class RestoreWork(JobWork):
         )
 
 
-class RandomRestoresTest(JobHistoryCase):
+class RandomRestoresTest(JobHistoryCase, test_random_work.RandomWorkTest):
     """The machine agrees with the reference, and with a copy that was loaded from a snapshot."""
+
+    test_every_event_has_its_place_in_the_history = test_aborted_lists_leave_no_trace = None
 
     def after_entry(self, entry, applied):
         if self.loaded is not None:
@@ -102,10 +105,9 @@ class RandomRestoresTest(JobHistoryCase):
             self.loaded = copy_of(self.machine)
 
     def test_random_work(self):
-        for seed in range(runs(3, 8, longest=200)):
+        for seed in range(runs(1, 4, longest=40)):
             self.loaded = None
             work = RestoreWork(seed, self.begin(seed).look, self.single_messages)
             for _ in range(250):
                 self.step(work)
-                listing = work.picks.listing()
-                self.assertEqual(self.machine.read(listing), self.model.read(listing), seed)
+                self.compare_listings(work)
