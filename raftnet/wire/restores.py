@@ -46,7 +46,7 @@ def encode_restore(options: RestoreOptions, messages: list[bytes]) -> bytes:
 
 
 def take_options(command: bytes) -> tuple[RestoreOptions, int, int]:
-    """Return the options of a RESTORE, the number of its messages, and where their lengths start."""
+    """Return the options of a RESTORE, the number of its messages, and their lengths' offset."""
     queue, offset = fields.take_name(command)
     origin, offset = fields.take_text(command, offset)
     reason, offset = fields.take_text(command, offset)

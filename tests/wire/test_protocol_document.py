@@ -31,11 +31,10 @@ from raftnet.raft.entry import PAYLOAD_BYTES_MAX, EntryKind, decode_entry, encod
 from raftnet.raft.entry import HEADER_BYTES as ENTRY_HEADER_BYTES
 from raftnet.raft.membership import QuorumRule, decode_membership, quorum
 from raftnet.storage import metafile, records, snapshot
-from raftnet.wire import restores
 from raftnet.wire import (address, auth, commands, durations, frames, jobs, joining, kvcommands,
                           listings, messagecommands, moves, pages, queuecommands, queueresults,
-                          receives, requests, schedules, snapshots, statistics, tokens, topics,
-                          transactions, watches)
+                          receives, requests, restores, schedules, snapshots, statistics, tokens,
+                          topics, transactions, watches)
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.operations import STATE_VERSION, Operation

@@ -7,8 +7,8 @@ import unittest
 
 from raftnet.errors import MalformedError
 from raftnet.wire import (commands, jobs, kvcommands, listings, messagecommands, moves, pages,
-                          queuecommands, queueresults, receives, schedules, shards, tokens, topics,
-                          transactions)
+                          queuecommands, queueresults, receives, restores, schedules, shards,
+                          tokens, topics, transactions)
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind, KvItem
 from raftnet.wire.operations import OPERATION_SINCE, Operation
 from raftnet.wire.queueresults import (Description, Event, Inspected, Leased, LeaseUnderWay,
@@ -33,6 +33,7 @@ ALLOWANCE = Allowance(U64, 1, 2, 3)
 TICK = schedules.Tick(b"q", b"s", 1, 2, U64, -3_600)
 TAGS = queueresults.encode_tags(LONGEST, U64)
 POSITION = listings.Position(listings.State.BEHIND, U64, U64, LONGEST)
+RESTORED = restores.RestoreOptions(b"q", LONGEST, LONGEST, b"g", True, 7, U64, 1, 2)
 QUERY = listings.Query(LONGEST, 5, U64, LONGEST, POSITION, 7, 1, 9)
 # (encoded with its length, decoder, what it must give)
 COMMANDS = [
@@ -46,6 +47,8 @@ COMMANDS = [
     (messagecommands.encode_promote(b"q", [1], messagecommands.NewDelay(9, True)),
      messagecommands.decode_promote_with, (b"q", (1,), (9, True))),
     (listings.encode_list_messages(QUERY), listings.decode_list_messages, QUERY),
+    (restores.encode_restore(RESTORED, [b"", b"m"]), restores.decode_restore,
+     (RESTORED, [b"", b"m"])),
     (listings.encode_waiters(b"q", 9), commands.decode_peek, (b"q", 9)),
     (shards.encode_shards(), commands.decode_nothing, None),
     (SHARD_COMMANDS[Operation.MAP], shards.decode_map_command, (1, TWO_SHARDS, False)),

@@ -7,8 +7,8 @@ import unittest
 from raftnet.input.quantities import read_size, read_time
 from raftnet.report.textrows import description_rows, setting_rows
 from raftnet.wire import (commands, jobs, kvcommands, listings, messagecommands, moves, pages,
-                          queuecommands, queueresults, receives, requests, schedules, shards,
-                          tokens, topics, transactions)
+                          queuecommands, queueresults, receives, requests, restores, schedules,
+                          shards, tokens, topics, transactions)
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from raftnet.wire.text.describe import describe_batch, describe_command, describe_result
@@ -71,6 +71,8 @@ QUEUE_CASES = [
     (messagecommands.encode_promote(b"q", [5]), "promote q ids 5"),
     (messagecommands.encode_promote(b"q", [5], messagecommands.NewDelay(9, True)),
      "promote_with q ids 5 delay 9 ms since enqueue"),
+    (restores.encode_restore(restores.RestoreOptions(b"d", b"q", b"no", b"", True, 1), [b"m"]),
+     'restore d priority 1 "m" delivered origin q reason "no"'),
     (listings.encode_list_messages(listings.Query(b"q")), "list_messages q limit 10"),
     (listings.encode_list_messages(listings.Query(
         b"q", 20, 5, b"a\n", listings.Position(16, 0, 7, b"g"), 80, 1, 9)),
