@@ -1,13 +1,8 @@
 """A short watch that borrows a connection from the client's pool, for raftnet's own code."""
 
-from raftnet.client.blocking.pool import END_S
 from raftnet.client.client import Client
-from raftnet.client.core.clocks import clock
-from raftnet.client.core.networkerrors import is_foreign
 from raftnet.client.core.process import this_process
 from raftnet.client.watching import WatchExchange, Watching, named, slot_of_watch
-from raftnet.wire.frames import Kind, encode_frame
-from raftnet.wire.watches import encode_unwatch
 
 
 class PooledWatch(Watching):
@@ -60,22 +55,3 @@ class PooledWatch(Watching):
             # A forked child closes only its own copy of the socket.
             self._link.close()
         self._pool.give_back(self._channel)
-
-    def _unwatch(self) -> None:
-        """Send UNWATCH without waiting for a reply. If that fails, close the connection."""
-        connection = self._link.connection
-        if connection is None:
-            return
-        frame = encode_frame(
-            Kind.UNWATCH,
-            next(self._request_ids) & 0xFFFFFFFF,  # a request id has 32 bits
-            encode_unwatch(self._exchange._request_id),
-        )
-        try:
-            connection.send(frame, clock() + END_S)
-        except BaseException as error:
-            self._link.close()  # which also ends the watch
-            # Ignore only a network error. A *foreign* OSError was raised by the program itself,
-            # such as a TimeoutError from a signal handler.
-            if not isinstance(error, OSError) or is_foreign(error):
-                raise

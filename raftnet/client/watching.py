@@ -11,6 +11,11 @@ patient for ever. If its name moves to another shard, it goes on there, with a G
 A watch without an index has begun when `watch` returns, so it reports every change that follows a
 later read. A watch from an index misses nothing either way, and begins when it is first read.
 
+A listing is read one page at a time, as its events are taken. The watch then continues from the
+index of the first page, and leaves out the changes that a later page has included. A watch with
+`current` starts with a listing. Each of its listings also has the changes up to the index of the
+last page, and ends with the event SYNCED, at which the caller has the keys as of that one index.
+
 Going on later: a new watch that begins at `Event.index`, of the event that was dealt with last, or
 at `Watching.index` is told everything behind that event. Some of it may come twice: changes of the
 same log entry, and after a GONE the listing, which begins anew where it was not taken to its end.
@@ -20,21 +25,24 @@ of that key is no news. (A queue's size is told at the beginning of every watch.
 Elsewhere: the bodies (wire/watches.py), where to go and when again (link.py).
 """
 
+import bisect
 import itertools
 import math
 from collections import deque
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from raftnet.client.blocking.link import Link
+from raftnet.client.blocking.pool import END_S
 from raftnet.client.calls.routing import PAUSE_S_MAX
 from raftnet.client.calls.steps import Steps, pause
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import Read
+from raftnet.client.core.networkerrors import is_foreign
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.process import this_process
 from raftnet.client.core.session import REROUTED, Refusal
-from raftnet.client.values.arguments import check_watch_options
+from raftnet.client.values.arguments import check_watch_options, flag
 from raftnet.client.values.checks import key_name, queue_name, short_text
 from raftnet.client.values.statuses import check_status
 from raftnet.client.values.times import Time, to_seconds
@@ -42,18 +50,20 @@ from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedErro
 from raftnet.wire import frames, kvcommands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
-from raftnet.wire.slots import EVERY_SLOT, slot_of, subject_of_prefix
+from raftnet.wire.slots import EVERY_SLOT, INDEX_BITS, slot_of, subject_of_prefix
 from raftnet.wire.watches import (Change, EventType, WatchWhat, decode_sizes, decode_watch_event,
-                                  encode_watch)
+                                  encode_unwatch, encode_watch)
 
 KEY, PREFIX, QUEUE = WatchWhat
 PUT, DELETED, EXPIRED, SIZE = (kind.name.lower() for kind in EventType)
 GONE = "gone"               # changes were missed: what was told before may hold no more
+SYNCED = "synced"           # the end of a listing, in a watch with `current`
 PAGE_KEYS = 1_000           # of a listing
 OUTAGE_S = 5.0              # without a watch for so long: the caller is told
 # A program that stops within a listing has discarded its keys, and resumes from this index, before
 # which no key changes. From a later one, a node with a longer history would send only new changes.
 _START = 1
+_ASKED = "current"          # the reason for a listing that no missed change has caused
 _NAMES = {int(kind): kind.name.lower() for kind in EventType}
 _SIZE = int(EventType.SIZE)
 
@@ -93,16 +103,20 @@ class WatchExchange:
     overdue = False
 
     def __init__(self, what: int, name: bytes, from_index: int, local: bool,
-                 request_ids: Iterator[int]):
-        self.told = from_index          # everything up to this entry has come; 0: nothing yet
-        self.taken = from_index         # and up to this one nothing waits to be taken
+                 request_ids: Iterator[int], current: bool = False):
+        # Its first WATCH then only finds out whether a node accepts it.
+        self._lists_first = current and from_index <= _START
+        # Everything up to this entry has come; 0: nothing yet.
+        self.told = 0 if self._lists_first else from_index
+        # And up to this one nothing waits to be taken.
+        self.taken = _START if self._lists_first else from_index
         # The entry of the change that was taken last, and that it was so many-eth one of it; 0, 0:
         # that was of a listing.
         self.place = (0, 0)
         self.begun = False              # the node that was asked last has answered
-        self.gone = ""                  # why what follows `told` cannot be had
+        self.gone = ""                  # why pages of a listing must be read now
         self.changes: deque[_Placed] = deque()
-        self.listing: deque[Event] = deque()    # what is left of one, behind `changes`
+        self.listing: deque[Event] = deque()    # what is left of one, before `changes`
         self._what = what
         self._name = name
         self._local = local
@@ -111,8 +125,12 @@ class WatchExchange:
         self._send = True
         self._newest: Change | None = None      # that was told
         self._counted = (0, 0)          # the entry of what came last, and how many changes of it
-        self._listed: dict[bytes, int] = {}     # versions that a listing told ahead of the watch
-        self._listed_until = 0          # the index of that listing's end
+        self._current = current
+        self._has_keys = bool(from_index)       # the caller may have some: a listing needs a GONE
+        self._is_unfinished = self._lists_first     # the last event of a listing is not known yet
+        self._after = b""               # the next page begins after this key
+        # (`_after`, index) of each page that was read, until the watch has passed them all.
+        self._pages: list[tuple[bytes, int]] = []
 
     @property
     def unanswered(self) -> bool:
@@ -122,7 +140,14 @@ class WatchExchange:
     @property
     def has_events(self) -> bool:
         """Whether `take` has an event to return."""
-        return bool(self.changes or self.listing)
+        # Without SYNCED, the listing's last key marks its end, and the next page may be empty.
+        held_back = 1 if self._is_unfinished and not self._current else 0
+        return bool(self.changes) or len(self.listing) > held_back
+
+    @property
+    def is_listing(self) -> bool:
+        """Whether the last event of a listing has yet to be taken."""
+        return self._is_unfinished or bool(self.listing)
 
     def output(self, now: float) -> bytes:
         """The WATCH, where it must be sent (again)."""
@@ -141,13 +166,14 @@ class WatchExchange:
 
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
         """Take one frame from the node; raises MalformedError for what is no such event."""
-        if request_id != self._request_id:
+        if request_id != self._request_id or self.gone:
             return None
         if kind == Kind.ERROR:
             code, leader, text = requests.decode_error(body)
             self.connection_lost()
             if code == ErrorCode.WATCH_GONE:
-                self.gone = text or "gone"
+                if self._what != QUEUE:     # a queue needs no listing: its size is told at once
+                    self.gone, self._pages, self._after = text or "gone", [], b""
                 return None
             return Refusal(code, text, leader)
         if kind != Kind.WATCH_EVENT:
@@ -155,17 +181,26 @@ class WatchExchange:
         index, changes = decode_watch_event(body)
         if changes is None:
             raise MalformedError("WATCH_EVENT: the node ended a watch that was not cancelled")
-        found, newest, counted = self._news(changes)
         told = max(self.told, index, 1)     # from 0 on would be from now on
+        if self._lists_first:
+            self.begun, self.told, self.gone, self._lists_first = True, told, _ASKED, False
+            return None
+        found, newest, counted = self._news(changes)
+        has_passed_pages = not self._pages or told >= self._pages[-1][1]
+        rest_of_listing = []
+        if self._is_unfinished:
+            rest_of_listing, found = self._rest_of_listing(found, has_passed_pages)
+        is_idle = not (found or self.changes or self.is_listing)
         # Ctrl-C comes between calls: before all of this or behind it.
         self.begun = True
+        self.listing += rest_of_listing
         self.changes += found
         self._newest, self._counted = newest, counted
         self.told = told
-        if not self.changes:
+        if is_idle:
             self.taken = told
-        if self._listed and self.told >= self._listed_until:
-            self._listed.clear()
+        if has_passed_pages:
+            self._pages, self._is_unfinished = [], False
         return None
 
     def movable_slot(self, prefix: bytes) -> int | None:
@@ -189,7 +224,7 @@ class WatchExchange:
             elif newest is not None and change.version <= newest.version:
                 continue
             else:
-                is_new = change.version > self._listed.get(change.name, 0)
+                is_new = not self._pages or change.index > self._listed_at(change.name)
             newest = change
             if is_new:
                 found.append(_Placed(*change))
@@ -197,9 +232,9 @@ class WatchExchange:
         return found, newest, (entry, place)
 
     def take(self) -> Event:
-        """The next of `changes`, or else of `listing`."""
+        """The next of `listing`, or else of `changes`."""
         changes, listing = self.changes, self.listing
-        if not changes:
+        if listing:
             event = listing[0]
             self.place = (0, 0)
             del listing[0]      # no call from here on, see `receive`
@@ -215,38 +250,45 @@ class WatchExchange:
         self.taken = taken
         return event
 
-    # --- after a gap
+    # --- listings
 
-    def list_again(self) -> Generator[bytes, tuple[int, int, bytes], str]:
-        """Where it is `gone`: put all that is there now into `listing`. Yields reading commands,
-        each to be asked as freshly as the watch, and is sent the (index, status, payload) of each.
-        Returns what to tell the user, or ""."""
-        if self._what == QUEUE:
-            self.go_on(self.told, {}, 0)               # its size is told at once
+    def page_request(self) -> bytes:
+        """While it is `gone`: the next reading command, to be asked as freshly as the watch."""
+        if self._what == KEY:
+            return kvcommands.encode_kv_get(self._name)
+        return kvcommands.encode_kv_list(self._name, self._after, PAGE_KEYS)
+
+    def add_page(self, index: int, status: int, payload: bytes) -> str:
+        """Add the reply to `page_request` to `listing`. Returns what to tell the user, or ""."""
+        pages = self._pages
+        previous = pages[-1][1] if pages else index
+        if index < previous or index >> INDEX_BITS != previous >> INDEX_BITS:
+            # The keys have moved to another shard, or a `local` node has restarted. No watch would
+            # report the changes between the two pages, so the listing begins again.
+            self.gone, self._pages, self._after = "the listing was interrupted", [], b""
             return ""
-        first = until = 0
-        items: list[tuple[bytes, int, bytes]] = []
-        ahead: dict[bytes, int] = {}
-        after, more = b"", True
-        while more:
-            until, status, payload = yield (
-                kvcommands.encode_kv_get(self._name) if self._what == KEY
-                else kvcommands.encode_kv_list(self._name, after, PAGE_KEYS))
-            more, page = self._page(status, payload)
-            first = first or until
-            items += page
-            if until > first:
-                ahead |= {name: version for name, version, _ in page}
-            after = page[-1][0] if page else b""
-        text = (f"missed the changes after index {self.told} ({self.gone}); listing the current "
-                f"state as of index {first}")
-        found = [Event(GONE, self._name, 0, _START, b""),
-                 *(Event(PUT, name, version, _START, value, True)
-                   for name, version, value in items)]
-        found[-1] = found[-1]._replace(index=first)
-        self.listing += found
-        self.taken = _START
-        self.go_on(first, ahead, until)
+        more, page = self._page(status, payload)
+        found = [Event(PUT, name, version, _START, value, True) for name, version, value in page]
+        text = ""
+        if not pages:
+            if self._has_keys:
+                found.insert(0, Event(GONE, self._name, 0, _START, b""))
+            if self.gone != _ASKED:
+                text = (f"missed the changes after index {self.told} ({self.gone}); listing the "
+                        f"current state as of index {index}")
+        first = pages[0][1] if pages else max(index, _START)
+        is_finished = not more and not self._current
+        found = [*self.listing, *found]
+        if is_finished:
+            found[-1] = found[-1]._replace(index=first)
+        self.listing = deque(found)     # no call from here on, see `receive`
+        self._pages += [(self._after, index)]
+        self._has_keys, self._is_unfinished, self._newest = True, not is_finished, None
+        self.told, self.taken = first, _START
+        if more:
+            self._after = page[-1][0]
+        else:
+            self.gone = ""
         return text
 
     def _page(self, status: int, payload: bytes) -> tuple[bool, list[tuple[bytes, int, bytes]]]:
@@ -259,11 +301,21 @@ class WatchExchange:
         more, page = kvcommands.decode_kv_list_result(payload)
         return more and bool(page), page
 
-    def go_on(self, index: int, listed: dict[bytes, int], until: int) -> None:
-        """After a listing: from `index` on. It was read page by page up to `until`: these versions
-        were told by it and are behind `index`, perhaps."""
-        self.gone, self.told = "", index
-        self._listed, self._listed_until = listed, until
+    def _listed_at(self, key: bytes) -> int:
+        """The index of the page that has this key, or would have it."""
+        return self._pages[bisect.bisect_left(self._pages, (key,)) - 1][1]
+
+    def _rest_of_listing(self, changes: list[_Placed],
+                         has_passed_pages: bool) -> tuple[list[Event], list[_Placed]]:
+        """With `current`: the events that bring the earlier pages up to the index of the last one,
+        and the changes that follow that index."""
+        until = self._pages[-1][1]
+        rest = [Event(_NAMES[change.type], change.name, change.version, _START, change.value)
+                for change in changes if change.index <= until]
+        later = changes[len(rest):]
+        if has_passed_pages:
+            rest.append(Event(SYNCED, self._name, 0, max(until, _START), b""))
+        return rest, later
 
 
 class Outages:
@@ -289,7 +341,7 @@ class Outages:
     @property
     def is_listing(self) -> bool:
         """Whether more of a listing follows, without which the events of it are worth nothing."""
-        return bool(self._exchange.listing)
+        return self._exchange.is_listing
 
     def _follow(self, client, error: RefusedError, nodes: Nodes, end: float,
                 deadline: float) -> Steps[Nodes]:
@@ -330,7 +382,7 @@ class Watching(Outages):
     """
 
     def __init__(self, link: Link, what: int, name: bytes, from_index: int, local: bool,
-                 timeout_s: float, say: Callable[[str], None], client=None):
+                 timeout_s: float, say: Callable[[str], None], client=None, current: bool = False):
         self._link = link
         self._client = client                       # None: it does not follow moves
         self._what = what
@@ -338,7 +390,7 @@ class Watching(Outages):
         self._local = local
         self._say = say
         self._request_ids = itertools.count(1)
-        self._exchange = WatchExchange(what, name, from_index, local, self._request_ids)
+        self._exchange = WatchExchange(what, name, from_index, local, self._request_ids, current)
         self._first_answer_s = timeout_s            # the time left for it; runs only during calls
         self._deadline = math.inf                   # the end of that time, during a call
         self._lost_at: float | None = None          # since when nothing is watched; None: told
@@ -375,9 +427,28 @@ class Watching(Outages):
         """Wait until a node has accepted the watch."""
         try:
             self._wait_until(lambda: self._exchange.told > 0, math.inf)
+            if self._exchange.gone:     # it is asked for again after the listing
+                self._unwatch()
+                self._exchange.connection_lost()
         except BaseException:
             self.close()
             raise
+
+    def _unwatch(self) -> None:
+        """Send UNWATCH without waiting for a reply. If that fails, close the connection."""
+        connection = self._link.connection
+        if connection is None:
+            return
+        frame = frames.encode_frame(Kind.UNWATCH, next(self._request_ids) & 0xFFFFFFFF,
+                                    encode_unwatch(self._exchange._request_id))
+        try:
+            connection.send(frame, clock() + END_S)
+        except BaseException as error:
+            self._link.close()          # which also ends the watch
+            # Ignore only a network error. A *foreign* OSError was raised by the program itself,
+            # such as a TimeoutError from a signal handler.
+            if not isinstance(error, OSError) or is_foreign(error):
+                raise
 
     def _wait_until(self, is_done: Callable[[], bool], wait_s: float) -> None:
         """Run the watch until `is_done`, or until `wait_s` is over and all input has been read."""
@@ -399,7 +470,7 @@ class Watching(Outages):
         connect."""
         try:
             if self._exchange.gone:
-                self._list_again()
+                self._list_page()
             else:
                 self._turn(end, limit)
         except NoAnswerError:
@@ -433,15 +504,9 @@ class Watching(Outages):
         elif self._deadline == math.inf:
             self._tell_outage()
 
-    def _list_again(self) -> None:
-        steps = self._exchange.list_again()
-        try:
-            command = next(steps)
-            while True:
-                command = steps.send(self._read(command))
-        except StopIteration as end:
-            if end.value:
-                self._say(end.value)
+    def _list_page(self) -> None:
+        if warning := self._exchange.add_page(*self._read(self._exchange.page_request())):
+            self._say(warning)
 
     def _read(self, command: bytes) -> tuple[int, int, bytes]:
         """(index, status, payload) of a reading command, as fresh as the watch is."""
@@ -463,6 +528,15 @@ def named(key: str | bytes | None, prefix: str | bytes | None,
     return (KEY, key_name(key)) if key is not None else (PREFIX, short_text(prefix, "prefix"))
 
 
+def checked_current(what: int, current: object) -> bool:
+    """Whether the watch starts with the current keys; raises MalformedError."""
+    current = flag(current, "current")
+    if current and what != PREFIX:
+        start = "key starts with its current value" if what == KEY else "queue starts with its size"
+        raise MalformedError(f"current is only for a prefix: omit it, because a watch of a {start}")
+    return current
+
+
 def slot_of_watch(client, what: int, name: bytes) -> int:
     """The slot of what is watched, or EVERY_SLOT. A node narrows a prefix to that of a token."""
     return _slot_of(what, name, client._nodes.grant.prefix)
@@ -473,13 +547,15 @@ def _slot_of(what: int, name: bytes, prefix: bytes) -> int:
 
 
 def watch(client, what: int, name: bytes, from_index: int = 0, local: str | None = None,
-          say: Callable[[str], None] = lambda text: None) -> Watching:
+          say: Callable[[str], None] = lambda text: None, current: bool = False) -> Watching:
     """Watch a key, a prefix (0 to 255 bytes) or a queue, from now on, or the changes after an
     index. `local`: that node's own state, leader or not. Of a queue, its size is told."""
     check_watch_options(from_index, local)
+    current = checked_current(what, current)
     link = (Link(client._routes.owner_of(slot_of_watch(client, what, name))) if local is None
             else client._template.sibling(local))
-    found = Watching(link, what, name, from_index, local is not None, client.timeout_s, say, client)
-    if not from_index:
+    found = Watching(link, what, name, from_index, local is not None, client.timeout_s, say, client,
+                     current)
+    if not found._exchange.told:
         found._start()
     return found

@@ -324,8 +324,8 @@ def item_object(key: bytes, found: KvItem | None, left_ms: int | None, index: in
 
 
 def watched_object(event: watching.Event) -> Object:
-    """Convert an event of a watch: a key was put or deleted, a queue's size has changed (SIZE), or
-    changes were missed (GONE)."""
+    """Convert an event of a watch: a key was put or deleted, a queue's size has changed (SIZE),
+    changes were missed (GONE), or a listing is complete (SYNCED)."""
     fields: Object = {"index": event.index, "type": event.type}
     if event.type == watching.SIZE:
         ready = event.version  # a size event uses this field for the ready messages
@@ -336,7 +336,7 @@ def watched_object(event: watching.Event) -> Object:
             | {"ready": ready, "leased": leased, "delayed": delayed, "bytes": size_bytes}
         )
     fields |= text_object("key", event.name)
-    if event.type != watching.GONE:
+    if event.type not in (watching.GONE, watching.SYNCED):
         fields["version"] = event.version
     if event.type == watching.PUT:
         fields |= text_object("value", event.value)

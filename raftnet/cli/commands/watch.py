@@ -28,8 +28,8 @@ _TEXT = (
     'the only type is "size", which shows the numbers of ready, leased and delayed messages, and '
     'the bytes of the ready messages.\n\n'
     "A watch on a key starts with the key's current state. A watch on a prefix prints only new "
-    "changes. To get all keys and every later change, run `kv list PREFIX --verbose`, which prints "
-    "a log index, and then `watch prefix PREFIX --from INDEX`.\n\n"
+    'changes, unless you pass --current. It then starts with a "listed" event for each existing '
+    'key, and prints a "synced" event whenever a listing is complete.\n\n'
     "To resume a watch, pass the index of its last line to --from. No change is missed, but the "
     "changes of one log entry, or an unfinished listing, may be printed again. A repeated event "
     "never has a higher version than before.")
@@ -53,6 +53,9 @@ def what_of(what: str) -> int:
              help="watch one key, all keys with a prefix, or a queue"),
     argument("name", metavar="NAME",
              help="the key, the prefix ('' for all keys) or the queue name"),
+    argument("--current", action="store_true",
+             help="start a watch on a prefix with the existing keys; with --from, resume such a "
+             "watch"),
     argument("--from", dest="from_index", metavar="INDEX", type=kinds.positive, default=0,
              help="start with the changes after this log index, as printed by watch, or by kv get "
              "or kv list with --verbose (default: start now); a watch on a queue always starts "
@@ -60,13 +63,13 @@ def what_of(what: str) -> int:
     argument("--count", dest="events", metavar="N", type=kinds.positive, default=0,
              help="exit after this many events (default: unlimited)"),
     local_option("watch this node instead of the leader; its state may be stale"),
-    examples=("watch key colour", "watch prefix session/ --from 120", "watch queue jobs"))
+    examples=("watch key colour", "watch prefix config/ --current", "watch queue jobs"))
 def watch(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print events."""
     name = name_of(arguments.what, arguments.name)
     left = arguments.events
     with watching.watch(client, what_of(arguments.what), name, arguments.from_index,
-                        arguments.local, output.say) as events:
+                        arguments.local, output.say, arguments.current) as events:
         for event in events:
             if output.as_json:
                 output.document(watched_object(event))

@@ -163,6 +163,7 @@ class AsyncClient(AsyncRunner):
         *,
         prefix: str | bytes | None = None,
         queue: str | None = None,
+        current: bool = False,
         from_index: int = 0,
         local: str | None = None,
         say: Callable[[str], None] | None = None,
@@ -178,13 +179,14 @@ class AsyncClient(AsyncRunner):
         `key`: watch one key. The first event has its current value, if the key exists.
         `prefix`: watch all keys with this prefix.
         `queue`: watch the size of this queue.
+        `current`: start a prefix watch with the current keys, followed by the event "synced".
         `from_index`: to continue an earlier watch, its `index` or that of its last event. The watch
             misses no change, but may repeat some. By default, it starts now.
         `local`: the address of a node to watch instead of the leader. Its events may be late.
         `say`: a function that gets a line of text when the watch is interrupted or resumes.
         """
         what, name = named(key, prefix, queue)
-        return AsyncWatching(self, what, name, from_index, local, say)
+        return AsyncWatching(self, what, name, from_index, local, say, current)
 
     if not TYPE_CHECKING:
         kv = absent(

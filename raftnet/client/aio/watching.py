@@ -30,6 +30,7 @@ from raftnet.client.watching import (
     Event,
     Outages,
     WatchExchange,
+    checked_current,
     slot_of_watch,
 )
 from raftnet.errors import NoAnswerError, RaftnetError, RefusedError
@@ -43,17 +44,23 @@ HELD_BYTES = 1024 * 1024  # limit for events that have not been taken
 class _Exchange(WatchExchange):
     """A WatchExchange on a slot of a link, which pauses when it holds over HELD_BYTES.
 
-    `begun` is True once the node has answered the request. `gone` is set if the node no longer has
-    the changes that the watch has missed.
+    `begun` is True once the node has answered the request. `gone` is set while the pages of a
+    listing must be read.
     """
 
     def __init__(
-        self, link: AsyncLink, watch_kind: int, name: bytes, from_index: int, is_local: bool
+        self,
+        link: AsyncLink,
+        watch_kind: int,
+        name: bytes,
+        from_index: int,
+        is_local: bool,
+        current: bool,
     ) -> None:
         """`is_local` says that the watch asks one given node instead of the leader."""
         self._link = link
         self.slot = link.take()
-        super().__init__(watch_kind, name, from_index, is_local, request_ids=self.slot.ids)
+        super().__init__(watch_kind, name, from_index, is_local, self.slot.ids, current)
         self.held_bytes = 0
 
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
@@ -62,8 +69,8 @@ class _Exchange(WatchExchange):
         if self.begun or self.gone:  # the time limit is only for the first answer
             self.slot.deadline = math.inf
         self.held_bytes += len(body)
-        # If too many events wait to be taken, pause the watch, provided that it is running.
-        if self.held_bytes > HELD_BYTES and self.begun and not self.gone:
+        # Pause a running watch for a listing, or if too many events wait to be taken.
+        if self.begun and (self.gone or self.held_bytes > HELD_BYTES):
             self.end()
         return refusal
 
@@ -122,11 +129,13 @@ class AsyncWatching(Outages):
         from_index: int,
         local: str | None,
         say: Callable[[str], None] | None = None,
+        current: bool = False,
     ) -> None:
         # `what` is the kind of watch: key, prefix or queue. `local` is the address of a node to
         # watch instead of the leader. `say` gets a line of text about an outage or missed changes.
         check_watch_options(from_index, local)
         check_callback(say, "say")
+        current = checked_current(what, current)
         self._client = client  # if it were garbage collected, it would close the connection
         self._say = say or (lambda _: None)
         self._timeout_s = client.timeout_s
@@ -138,13 +147,15 @@ class AsyncWatching(Outages):
             self._link = links.at(client._routes.owner_of(name_hash))
         else:
             self._link = self._own_link = AsyncLink(client._nodes.only(local))
-        self._exchange = _Exchange(self._link, what, name, from_index, self._is_local)
+        self._exchange = _Exchange(self._link, what, name, from_index, self._is_local, current)
         self._first_answer_deadline = math.inf  # finite from the first request until its answer
         self._lost_at: float | None = None  # start of the outage; None if there is none
         self._is_closed = False
         self._has_asked = False  # whether the watch has been requested from any node
         self._task: asyncio.Task[None] | None = None  # starts or resumes the watch
-        if not from_index:  # "from now on" must not depend on when the first event is taken
+        if (
+            not self._exchange.told
+        ):  # "from now on" must not depend on when the first event is taken
             client._precede_next_call(self._run_in_task(self._resume()))
 
     # These properties are repeated from the base class for their text in help().
@@ -255,8 +266,8 @@ class AsyncWatching(Outages):
             self._first_answer_deadline = clock() + self._timeout_s
         while not exchange.begun and not exchange.has_events:
             try:
-                if exchange.gone:  # the node no longer has the changes that were missed
-                    await self._list_again()
+                if exchange.gone:
+                    await self._list_page()
                 else:
                     await self._wait_for_events()
             except RefusedError as error:
@@ -312,23 +323,16 @@ class AsyncWatching(Outages):
         if exchange.begun or exchange.has_events:  # a node has answered, so any outage is over
             self._first_answer_deadline = math.inf
             self._lost_at = None
-        elif exchange.gone:  # the node has answered, but lacks the missed changes
+        elif exchange.gone:  # the node has answered, and a listing follows
             self._first_answer_deadline = math.inf
         elif self._first_answer_deadline == math.inf:  # a node has answered before, but not now
             self._tell_outage()
 
-    async def _list_again(self) -> None:
-        """Read the current keys again, because the node no longer has the changes that were
-        missed. The exchange keeps them as a listing."""
-        steps = self._exchange.list_again()
-        try:
-            command = next(steps)
-            while True:
-                command = steps.send(await self._read(command))
-        except StopIteration as end:
-            warning = end.value  # says that changes were missed, or is ""
-            if warning:
-                self._say(warning)  # the program's callback
+    async def _list_page(self) -> None:
+        """Read the next page of a listing, whose keys the exchange keeps as events."""
+        reply = await self._read(self._exchange.page_request())
+        if warning := self._exchange.add_page(*reply):  # says that changes were missed
+            self._say(warning)  # the program's callback
 
     async def _read(self, command: bytes) -> tuple[int, int, bytes]:
         """Run a read at the node that is watched: the leader, or the `local` node. Return the log

@@ -5,11 +5,11 @@ of these it is. `call.given` has the request's query parameters. `call.service.g
 of the caller's token, or is None if the cluster has no tokens.
 """
 
-from raftnet.client.watching import PREFIX, named
+from raftnet.client.watching import PREFIX, checked_current, named
 from raftnet.errors import ErrorCode, MalformedError
 from raftnet.report.jsonforms import printable
 from raftnet.web.api.call import Call
-from raftnet.web.api.parameters import SHORT
+from raftnet.web.api.parameters import SHORT, flag
 from raftnet.web.api.routes import Answer, Parameter, Route
 from raftnet.web.http.messages import Problem, Response
 from raftnet.web.streams.source import Topic
@@ -25,7 +25,8 @@ async def watch(call: Call) -> Response:
     """Stream the changes of a key, a prefix or a queue, from now on or after a given event."""
     given = call.given
     # `named` checks that exactly one of the three is given, and returns its kind and its name.
-    topic = Topic(*named(given.get("key"), given.get("prefix"), given.get("queue")))
+    what, name = named(given.get("key"), given.get("prefix"), given.get("queue"))
+    topic = Topic(what, name, checked_current(what, given.get("current", False)))
     if call.service.grant is not None:
         topic = _within_prefix(topic, call.service.grant.prefix)
     start = given.get("after")
@@ -58,7 +59,7 @@ def _within_prefix(topic: Topic, prefix: bytes) -> Topic:
     refusal would come after the stream's status 200 has been sent.
     """
     if topic.what == PREFIX and prefix.startswith(topic.name):
-        return Topic(PREFIX, prefix)
+        return topic._replace(name=prefix)
     if not topic.name.startswith(prefix):
         raise Problem(
             403,
@@ -83,6 +84,12 @@ ROUTES = (
                 str,
                 "watch all keys that start with this prefix (default: all keys)",
                 SHORT,
+            ),
+            Parameter(
+                "current",
+                flag,
+                "start with the current keys of the prefix, followed by the event `synced`",
+                {"type": "boolean"},
             ),
             Parameter("queue", str, "the queue whose size to watch", SHORT),
             Parameter(

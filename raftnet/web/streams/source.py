@@ -9,6 +9,9 @@ A *topic* is the key, prefix or queue that is watched. A *place* is a position a
 log entry, and the number of that entry's changes that lie before the position. `behind(N)` is the
 place after all changes of entry N. If the nodes no longer know the changes that a watch needs, it
 skips them and sends a *listing* of the current keys instead. The source then has a *gap*.
+
+If the topic has `current`, a source that starts at FIRST or before also sends a listing. Such a
+topic's source ends after any listing, so that its readers can continue on a shared one.
 """
 
 import asyncio
@@ -19,7 +22,7 @@ from typing import NamedTuple
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.aio.watching import AsyncWatching
 from raftnet.client.core.clocks import clock
-from raftnet.client.watching import QUEUE, Event
+from raftnet.client.watching import QUEUE, SYNCED, Event
 from raftnet.errors import RaftnetError
 from raftnet.report.jsonforms import watched_object
 from raftnet.web.http.messages import json_line
@@ -48,6 +51,7 @@ def behind(entry: int) -> Place:
 
 
 FIRST = behind(1)  # before entry 2 no key changes
+NO_KEYS = behind(0)  # with `current`: the start of a new reader, which has no keys to discard
 
 
 class Topic(NamedTuple):
@@ -55,6 +59,7 @@ class Topic(NamedTuple):
 
     what: int  # a WatchWhat
     name: bytes
+    current: bool = False  # the stream starts with a listing, and each listing ends with SYNCED
 
 
 class Reader:
@@ -74,7 +79,9 @@ class Source:
     def __init__(self, client: AsyncClient, topic: Topic, start: Place) -> None:
         self.topic = topic
         self.is_over = False  # the watch has ended, so no further events will arrive
-        self._is_gapless = True  # False once the watch has had to skip changes
+        self.synced_at: Place | None = None  # set if it has ended with the event SYNCED
+        # False if the watch starts with a listing, or once it has had to skip changes.
+        self._is_gapless = not topic.current or start > FIRST
         self._dropped_up_to = start  # the buffer lacks the events up to this place
         self._received_up_to = start  # all events up to this place have arrived
         # The buffer has server-sent events with their places. Comments, and all events after a gap,
@@ -94,6 +101,7 @@ class Source:
             start.entry - 1,
             None,  # no particular node has to answer
             self._say,  # passes the watch's notices on to the readers, as comments
+            topic.current,
         )
         self._task = asyncio.create_task(self._run())
 
@@ -109,6 +117,9 @@ class Source:
                     await self._add_event(
                         place, b"id: %b\ndata: %b\n" % (str(place).encode(), data)
                     )
+                    if event.type == SYNCED:
+                        self.synced_at = place
+                        return
         except RaftnetError as error:
             self._say(str(error))
         finally:

@@ -8,6 +8,10 @@ and after any change of leader. If those changes are no longer known, an event `
 the current contents follow, marked as `listed`. A reader gets the current id at the start, and
 whenever nothing has happened for a while. Otherwise the id of a quiet stream would become too old.
 
+With `current`, a stream starts with such a listing, but without `gone`, and each listing ends with
+an event `synced`. Until then the id is FIRST, so a reader that reconnects gets `gone` and a whole
+listing.
+
 A *topic* is the key, prefix or queue that is watched. A *place* is the position that an id names,
 and `behind(N)` is the place after all changes of log entry N. FIRST is the earliest place. A
 *source* is one watch of a topic with a buffer of its events, which several readers share.
@@ -21,7 +25,7 @@ from raftnet.client.watching import KEY, PUT, QUEUE, Event
 from raftnet.errors import MalformedError
 from raftnet.report.jsonforms import watched_object
 from raftnet.web.http.messages import json_line
-from raftnet.web.streams.source import FIRST, Place, Source, Topic, behind
+from raftnet.web.streams.source import FIRST, NO_KEYS, Place, Reader, Source, Topic, behind
 
 HEARTBEAT_S = 15.0
 _RETRY_MS = 1_000  # a browser reconnects after this time
@@ -42,6 +46,15 @@ def read_place(text: str) -> Place:
     return max(FIRST, place)
 
 
+async def _next_piece(source: Source, reader: Reader) -> bytes:
+    """Return the reader's next events, or else a heartbeat. The result is empty if the source has
+    ended, or has dropped the reader as too slow."""
+    data = await source.take(reader, HEARTBEAT_S)
+    if data or reader.is_left or source.is_over:
+        return data
+    return b": nothing new\nid: %b\n\n" % str(max(source.place_of(reader), FIRST)).encode()
+
+
 class Streams:
     """The streams of one web process, and the sources (source.py) that they share."""
 
@@ -52,6 +65,8 @@ class Streams:
     async def begin(self, topic: Topic, start: Place | None) -> AsyncIterator[bytes]:
         """Return a stream of the changes after `start`. With None, the stream starts at the
         present, and a stream of one key begins with that key's current value."""
+        if start is None and topic.current:
+            return self._pieces(topic, NO_KEYS, is_start_reached=False, initial_data=b"")
         # A queue's stream sends only its newest size, so it can start at FIRST without a read.
         if start is not None or topic.what == QUEUE:
             # The log has always reached FIRST, but a caller's `start` may lie in the future.
@@ -72,22 +87,24 @@ class Streams:
     ) -> AsyncIterator[bytes]:
         """Yield the bytes of a stream. `is_start_reached` means that the log has certainly reached
         `start`. `initial_data` is the data line of an initial event, or empty."""
-        yield b"retry: %d\nid: %b\n%b\n" % (_RETRY_MS, str(start).encode(), initial_data)
-        source = self._source(topic, start, is_start_reached)
-        reader = source.enter(start)
-        try:
-            while True:
-                data = await source.take(reader, HEARTBEAT_S)
-                if data:
+        yield b"retry: %d\nid: %b\n%b\n" % (
+            _RETRY_MS,
+            str(max(start, FIRST)).encode(),
+            initial_data,
+        )
+        while True:
+            source = self._source(topic, start, is_start_reached)
+            reader = source.enter(start)
+            try:
+                while data := await _next_piece(source, reader):
                     yield data
-                elif reader.is_left or source.is_over:  # `is_left`: it was dropped as too slow
-                    return
-                else:
-                    yield b": nothing new\nid: %b\n\n" % str(source.place_of(reader)).encode()
-        finally:
-            source.leave(reader)
-            if source.is_over:
-                self._forget(source)
+            finally:
+                source.leave(reader)
+                if source.is_over:
+                    self._forget(source)
+            if reader.is_left or source.synced_at is None:
+                return
+            start, is_start_reached = source.synced_at, True
 
     def _source(self, topic: Topic, start: Place, is_start_reached: bool) -> Source:
         """Return a source that has all events after `start`. Start a new one if there is none.

@@ -6,7 +6,6 @@ and a dict for keys. A user never gives up, and checks all of its model at the e
 
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any
 
 from raftnet.client.calls import keys
@@ -411,14 +410,9 @@ class WatchUser(User):
                 self.expect(invariant, watch.take().value, self._unseen and self._unseen.popleft())
 
     def _list_again(self) -> Any:
-        listing = self._watch.list_again()
-        found = yield from self.call(
-            Question(
-                Kind.READ, requests.encode_read(0, next(listing)), Kind.READ_REPLY, _whole_read
-            )
-        )
-        with suppress(StopIteration):
-            listing.send(found)
+        request = requests.encode_read(0, self._watch.page_request())
+        found = yield from self.call(Question(Kind.READ, request, Kind.READ_REPLY, _whole_read))
+        self._watch.add_page(*found)
 
 
 def _whole_read(_: object, body: bytes) -> Any:
