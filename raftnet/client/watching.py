@@ -126,7 +126,8 @@ class WatchExchange:
         self._newest: Change | None = None      # that was told
         self._counted = (0, 0)          # the entry of what came last, and how many changes of it
         self._current = current
-        self._has_keys = bool(from_index)       # the caller may have some: a listing needs a GONE
+        # The caller may have some keys, so a listing must begin with a GONE.
+        self._has_keys = bool(from_index) or not current
         self._is_unfinished = self._lists_first     # the last event of a listing is not known yet
         self._after = b""               # the next page begins after this key
         # (`_after`, index) of each page that was read, until the watch has passed them all.
