@@ -19,6 +19,7 @@ each of which has its own help():
     queue settings  Setting, Overflow, Expired
     jobs            Job, JobOutcome, JobProgress, Schedule
     keys            KeyItem (a KvItem), KeyMapping, Condition, ConditionKind, NO_CONDITION
+    listed keys     ListedKey, KeyPage
     locks           Lock, Leadership
     watches         Watching, WatchEvent
     the cluster     Endpoint, NodeStatus, MemberStatus, Changed, HeldSnapshot, Entry, EntryKind
@@ -61,11 +62,11 @@ from raftnet.client.keymapping import KeyMapping
 from raftnet.client.locks import Leadership, Lock
 from raftnet.client.queue import Moved, Queue
 from raftnet.client.values.endings import Cancelled, Reject, Retry, SoftTimeLimit
-from raftnet.client.values.messages import (Enqueued, IdOutcomes, KeyItem, Message, MessagePage,
-                                            Purged, QueueSize, unwrap_sqs)
+from raftnet.client.values.messages import (Enqueued, IdOutcomes, KeyItem, KeyPage, ListedKey,
+                                            Message, MessagePage, Purged, QueueSize, unwrap_sqs)
 from raftnet.client.values.receipts import AsyncLeasedMessage, LeasedMessage, Receipt
 from raftnet.client.values.results import JobOutcome, JobProgress
-from raftnet.client.watching import Event as WatchEvent
+from raftnet.client.values.watchevents import WatchEvent
 from raftnet.client.watching import Watching
 from raftnet.errors import (DiskFullError, ErrorCode, JobError, LockError, MalformedError,
                             NoAnswerError, RaftnetError, RefusedError, StateRefusedError,
@@ -99,13 +100,13 @@ __all__ = [
     "Client", "Condition", "ConditionKind", "Consumer", "Contents", "Counts", "Credential",
     "Description", "DiskFullError", "Endpoint", "Enqueued", "Entry", "EntryKind", "ErrorCode",
     "Event", "Expired", "Grant", "HeldSnapshot", "IdOutcomes", "Inspected", "Job", "JobError",
-    "JobOutcome", "JobProgress", "KeyItem", "KeyMapping", "KvItem", "Leadership", "LeaseUnderWay",
-    "LeasedMessage", "Limit", "Listed", "Lock", "LockError", "MalformedError", "MemberStatus",
-    "Message", "MessagePage", "Moved", "NO_CONDITION", "NoAnswerError", "NodeStatus", "Outcome",
-    "Overflow", "PeerStatistics", "Purged", "Queue", "QueueSize", "QueueStatistics", "RaftnetError",
-    "Reason", "Receipt", "RefusedError", "Reject", "Retry", "Role", "Schedule", "Setting",
-    "SoftTimeLimit", "StateRefusedError", "Statistics", "Status", "StorageError", "Table",
-    "TokenRow", "Waiter", "WatchEvent", "Watching", "unwrap_sqs"]
+    "JobOutcome", "JobProgress", "KeyItem", "KeyMapping", "KeyPage", "KvItem", "Leadership",
+    "LeaseUnderWay", "LeasedMessage", "Limit", "Listed", "ListedKey", "Lock", "LockError",
+    "MalformedError", "MemberStatus", "Message", "MessagePage", "Moved", "NO_CONDITION",
+    "NoAnswerError", "NodeStatus", "Outcome", "Overflow", "PeerStatistics", "Purged", "Queue",
+    "QueueSize", "QueueStatistics", "RaftnetError", "Reason", "Receipt", "RefusedError", "Reject",
+    "Retry", "Role", "Schedule", "Setting", "SoftTimeLimit", "StateRefusedError", "Statistics",
+    "Status", "StorageError", "Table", "TokenRow", "Waiter", "WatchEvent", "Watching", "unwrap_sqs"]
 
 add_former_names()
 

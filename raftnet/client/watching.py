@@ -16,7 +16,7 @@ index of the first page, and leaves out the changes that a later page has includ
 `current` starts with a listing. Each of its listings also has the changes up to the index of the
 last page, and ends with the event SYNCED, at which the caller has the keys as of that one index.
 
-Going on later: a new watch that begins at `Event.index`, of the event that was dealt with last, or
+Going on later: a new watch that begins at the `index` of the event that was dealt with last, or
 at `Watching.index` is told everything behind that event. Some of it may come twice: changes of the
 same log entry, and after a GONE the listing, which begins anew where it was not taken to its end.
 Versions tell: they rise with every change, so what has no higher version than the one that is known
@@ -30,7 +30,6 @@ import itertools
 import math
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import NamedTuple
 
 from raftnet.client.blocking.link import Link
 from raftnet.client.blocking.pool import END_S
@@ -46,47 +45,25 @@ from raftnet.client.values.arguments import check_watch_options, flag
 from raftnet.client.values.checks import key_name, queue_name, short_text
 from raftnet.client.values.statuses import check_status
 from raftnet.client.values.times import Time, to_seconds
+from raftnet.client.values.watchevents import DELETED, EXPIRED, GONE, PUT, SIZE, SYNCED, WatchEvent
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 from raftnet.wire import frames, kvcommands, requests
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
 from raftnet.wire.slots import EVERY_SLOT, INDEX_BITS, slot_of, subject_of_prefix
-from raftnet.wire.watches import (Change, EventType, WatchWhat, decode_sizes, decode_watch_event,
-                                  encode_unwatch, encode_watch)
+from raftnet.wire.watches import (Change, EventType, WatchWhat, decode_watch_event, encode_unwatch,
+                                  encode_watch)
 
 KEY, PREFIX, QUEUE = WatchWhat
-PUT, DELETED, EXPIRED, SIZE = (kind.name.lower() for kind in EventType)
-GONE = "gone"               # changes were missed: what was told before may hold no more
-SYNCED = "synced"           # the end of a listing, in a watch with `current`
 PAGE_KEYS = 1_000           # of a listing
 OUTAGE_S = 5.0              # without a watch for so long: the caller is told
 # A program that stops within a listing has discarded its keys, and resumes from this index, before
 # which no key changes. From a later one, a node with a longer history would send only new changes.
 _START = 1
 _ASKED = "current"          # the reason for a listing that no missed change has caused
-_NAMES = {int(kind): kind.name.lower() for kind in EventType}
+_NAMES = dict(zip(map(int, EventType), (PUT, DELETED, EXPIRED, SIZE), strict=True))
 _SIZE = int(EventType.SIZE)
-
-
-class Event(NamedTuple):
-    """What happened."""
-
-    type: str               # PUT, DELETED, EXPIRED, SIZE or GONE
-    name: bytes             # of the key or queue; GONE: of what is watched
-    version: int            # of the change, or that the listed key has; SIZE: messages ready
-    index: int              # a watch that begins here is told all that follows this event
-    value: bytes            # PUT: the key's; else see `sizes`
-    listed: bool = False    # it is what a listing found, not a change
-
-    @property
-    def text(self) -> str:
-        """The value as UTF-8, as that of a message."""
-        return self.value.decode("utf-8", "surrogateescape")
-
-    @property
-    def sizes(self) -> tuple[int, int, int]:
-        """Of a SIZE: messages leased, delayed, and the bytes of those that are ready."""
-        return decode_sizes(self.value)
+Event = WatchEvent          # its name in 0.4.0, which stored pickles have
 
 
 class _Placed(Change):
@@ -116,7 +93,7 @@ class WatchExchange:
         self.begun = False              # the node that was asked last has answered
         self.gone = ""                  # why pages of a listing must be read now
         self.changes: deque[_Placed] = deque()
-        self.listing: deque[Event] = deque()    # what is left of one, before `changes`
+        self.listing: deque[WatchEvent] = deque()    # what is left of one, before `changes`
         self._what = what
         self._name = name
         self._local = local
@@ -232,7 +209,7 @@ class WatchExchange:
                 found[-1].place = place
         return found, newest, (entry, place)
 
-    def take(self) -> Event:
+    def take(self) -> WatchEvent:
         """The next of `listing`, or else of `changes`."""
         changes, listing = self.changes, self.listing
         if listing:
@@ -244,8 +221,8 @@ class WatchExchange:
         change = changes[0]
         # Of an entry with several changes, the last one alone completes it.
         taken = changes[1].index - 1 if len(changes) > 1 else self.told
-        event = Event(_NAMES[change.type], change.name, change.version, min(change.index, taken),
-                      change.value)
+        event = WatchEvent(_NAMES[change.type], change.name, change.version,
+                           min(change.index, taken), change.value)
         self.place = change.index, change.place
         del changes[0]          # no call from here on, see `receive`
         self.taken = taken
@@ -269,11 +246,11 @@ class WatchExchange:
             self.gone, self._pages, self._after = "the listing was interrupted", [], b""
             return ""
         more, page = self._page(status, payload)
-        found = [Event(PUT, name, version, _START, value, True) for name, version, value in page]
+        found = [WatchEvent(PUT, key, version, _START, value, True) for key, version, value in page]
         text = ""
         if not pages:
             if self._has_keys:
-                found.insert(0, Event(GONE, self._name, 0, _START, b""))
+                found.insert(0, WatchEvent(GONE, self._name, 0, _START, b""))
             if self.gone != _ASKED:
                 text = (f"missed the changes after index {self.told} ({self.gone}); listing the "
                         f"current state as of index {index}")
@@ -307,15 +284,15 @@ class WatchExchange:
         return self._pages[bisect.bisect_left(self._pages, (key,)) - 1][1]
 
     def _rest_of_listing(self, changes: list[_Placed],
-                         has_passed_pages: bool) -> tuple[list[Event], list[_Placed]]:
+                         has_passed_pages: bool) -> tuple[list[WatchEvent], list[_Placed]]:
         """With `current`: the events that bring the earlier pages up to the index of the last one,
         and the changes that follow that index."""
         until = self._pages[-1][1]
-        rest = [Event(_NAMES[change.type], change.name, change.version, _START, change.value)
+        rest = [WatchEvent(_NAMES[change.type], change.name, change.version, _START, change.value)
                 for change in changes if change.index <= until]
         later = changes[len(rest):]
         if has_passed_pages:
-            rest.append(Event(SYNCED, self._name, 0, max(until, _START), b""))
+            rest.append(WatchEvent(SYNCED, self._name, 0, max(until, _START), b""))
         return rest, later
 
 
@@ -399,7 +376,7 @@ class Watching(Outages):
     def __enter__(self) -> "Watching":
         return self
 
-    def __exit__(self, *_) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:
@@ -409,12 +386,12 @@ class Watching(Outages):
     def __iter__(self) -> "Watching":
         return self
 
-    def __next__(self) -> Event:
+    def __next__(self) -> WatchEvent:
         event = self.take()
         assert event is not None, "without a limit it waits for one"
         return event
 
-    def take(self, wait_s: Time = math.inf) -> Event | None:
+    def take(self, wait_s: Time = math.inf) -> WatchEvent | None:
         """The next event; None where none came within that time. The watch goes on. With 0, it
         returns an event that has already arrived. A short wait can last about two seconds if the
         watch has to connect."""

@@ -12,8 +12,8 @@ import codecs
 from collections.abc import Iterable
 from typing import Any
 
-from raftnet.client import watching
 from raftnet.client.calls.schedules import Schedule
+from raftnet.client.values import watchevents
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.messages import (
     Enqueued,
@@ -323,11 +323,11 @@ def item_object(key: bytes, found: KvItem | None, left_ms: int | None, index: in
     return fields | {"expires_ms": item.expires_ms or None, "expires_in_s": left_s, "index": index}
 
 
-def watched_object(event: watching.Event) -> Object:
+def watched_object(event: watchevents.WatchEvent) -> Object:
     """Convert an event of a watch: a key was put or deleted, a queue's size has changed (SIZE),
     changes were missed (GONE), or a listing is complete (SYNCED)."""
     fields: Object = {"index": event.index, "type": event.type}
-    if event.type == watching.SIZE:
+    if event.type == watchevents.SIZE:
         ready = event.version  # a size event uses this field for the ready messages
         leased, delayed, size_bytes = event.sizes
         return (
@@ -336,9 +336,9 @@ def watched_object(event: watching.Event) -> Object:
             | {"ready": ready, "leased": leased, "delayed": delayed, "bytes": size_bytes}
         )
     fields |= text_object("key", event.name)
-    if event.type not in (watching.GONE, watching.SYNCED):
+    if event.type not in (watchevents.GONE, watchevents.SYNCED):
         fields["version"] = event.version
-    if event.type == watching.PUT:
+    if event.type == watchevents.PUT:
         fields |= text_object("value", event.value)
     if event.listed:  # part of a listing of the current keys, not a change
         fields["listed"] = True

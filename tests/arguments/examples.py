@@ -117,7 +117,7 @@ _ROWS = {
     # flags
     "redirect refusals batch_groups running leased burst tracebacks preload learner wait "
     "has_ready fold_dead force paused on_commit qualified_names typed skip_missed eager raises "
-    "errors": (True, flag),
+    "errors current": (True, flag),
     "auto_ack": (True, or_none(flag)),
     # transactions
     "operations_": ([{"put": "colour", "value": "blue"}], special),

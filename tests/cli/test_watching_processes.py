@@ -5,6 +5,7 @@ import os
 import select
 import subprocess
 import unittest
+from unittest import mock
 
 from raftnet.client import Client
 from tests.support import forks, launch
@@ -59,10 +60,23 @@ class Processes(unittest.TestCase):
                 self.assertEqual(size[1:4], [b"size", b"q", b"0"])
             self.assertEqual(size[4], b"leased 0 delayed 0 bytes 5")
 
+    def test_the_current_keys_then_their_changes(self):
+        with Client(self.servers) as client:
+            process = self.watch("prefix", "p/", "--current", "--json", "--count", "1")
+            self.assertEqual(json.loads(process.communicate(timeout=LIMIT_S)[0]),
+                             {"index": mock.ANY, "type": "synced", "key": "p/"})
+            client.kv_put("p/1", "1")
+            process = self.watch("prefix", "p/", "--current")
+            self.assertEqual(self.line(process), [b"1", b"listed", b"p/1", b"1", b"1"])
+            index, *synced = self.line(process)
+            self.assertEqual(synced, [b"synced", b"p/", b"0", b""])
+            client.kv_put("p/2", "2")
+            resumed = self.watch("prefix", "p/", "--current", "--from", index.decode())
+            for each in (process, resumed):
+                self.assertEqual(self.line(each)[1:], [b"put", b"p/2", b"2", b"2"])
+
     def test_a_listing_then_a_watch_without_a_gap(self):
         program = launch.command(self.servers)
-        help_text = subprocess.run([*program, "watch", "--help"], capture_output=True, check=True)
-        self.assertIn(b"kv list PREFIX --verbose", b" ".join(help_text.stdout.split()))
         with Client(self.servers) as client:
             client.kv_put("p/1", "1")
             listed = subprocess.run([*program, "--json", "kv", "list", "p/", "--verbose"],

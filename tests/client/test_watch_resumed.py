@@ -7,8 +7,9 @@ from collections.abc import Callable
 from functools import partial
 
 from raftnet.cli.commands import watch
+from raftnet.client import WatchEvent
 from raftnet.client.core.timeouts import Timeouts
-from raftnet.client.watching import GONE, KEY, PREFIX, QUEUE, Event, Watching
+from raftnet.client.watching import GONE, KEY, PREFIX, QUEUE, Watching
 from raftnet.errors import ErrorCode
 from raftnet.wire import kvcommands, requests, watches
 from raftnet.wire.commands import Status
@@ -115,10 +116,10 @@ class Reader:
     """What somebody who watches knows of the keys, after the rule of watching.py."""
 
     def __init__(self):
-        self.known: dict[bytes, Event] = {}
+        self.known: dict[bytes, WatchEvent] = {}
         self.taken = self.twice = 0
 
-    def take(self, event: Event) -> None:
+    def take(self, event: WatchEvent) -> None:
         """One event."""
         self.taken += 1
         if event.type == GONE:

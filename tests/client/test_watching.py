@@ -15,13 +15,14 @@ from pathlib import Path
 from unittest import mock
 
 from raftnet.cli import commandline
-from raftnet.client import Client, watching
-from raftnet.client.watching import Event, WatchExchange
+from raftnet.client import Client, WatchEvent, watching
+from raftnet.client.watching import WatchExchange
 from raftnet.errors import ErrorCode, MalformedError, NoAnswerError, RefusedError
 from raftnet.wire import kvcommands, requests, watches
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.operations import Operation
+from raftnet.wire.slots import INDEX_BITS
 from raftnet.wire.watches import Change, EventType, Watch, WatchWhat
 from tests.client.fakenode import FakeCluster, Refuse
 from tests.support import launch
@@ -35,6 +36,10 @@ PUT, DELETED, EXPIRED, SIZE = EventType
 
 def put(index: int, version: int, name: bytes = b"k", value: bytes = b"v") -> Change:
     return Change(PUT, name, version, index, value)
+
+
+def page(more: bool, *items: tuple[bytes, int, bytes]) -> bytes:
+    return kvcommands.encode_kv_list_result(more, list(items))
 
 
 class Exchange(unittest.TestCase):
@@ -118,11 +123,25 @@ class Exchange(unittest.TestCase):
         self.assertIsNone(self.error(ErrorCode.WATCH_GONE))
         self.assertEqual(self.exchange.gone, "why")
         self.assertIsNone(self.sent(), "the listing comes first")
-        self.exchange.go_on(10, {b"y": 25}, 12)     # y was read at 12, with what came at 11
+        self.exchange.add_page(10, Status.OK, page(True, (b"x", 20, b"v")))
+        self.exchange.add_page(12, Status.OK, page(False, (b"y", 25, b"v")))    # it came at 11
         self.assertEqual(self.sent().from_index, 10)
         ahead, new = put(11, 25, b"y"), put(11, 26, b"x")
         self.assertEqual(self.told(11, ahead, new), [new])
         self.assertEqual(self.told(13, put(13, 27, b"y")), [put(13, 27, b"y")])
+
+    def test_a_listing_begins_again_if_its_pages_are_not_of_one_log(self):
+        for second_index in (9, (1 << INDEX_BITS) + 12):     # a restarted node; another shard
+            self.make(PREFIX, b"", 3)
+            self.sent()
+            self.error(ErrorCode.WATCH_GONE)
+            self.exchange.add_page(10, Status.OK, page(True, (b"x", 20, b"v")))
+            self.exchange.add_page(second_index, Status.OK, page(False, (b"y", 21, b"v")))
+            self.assertEqual(kvcommands.decode_kv_list(self.exchange.page_request()[4:])[1], b"")
+            self.exchange.add_page(second_index, Status.OK, page(False, (b"y", 21, b"v")))
+            self.assertEqual([self.exchange.take()[:2] for _ in range(4)],
+                             [("gone", b""), ("put", b"x"), ("gone", b""), ("put", b"y")])
+            self.assertEqual(self.sent().from_index, second_index)
 
     def test_what_no_node_says(self):
         self.sent()
@@ -181,15 +200,15 @@ class AgainstNodes(NodesCase):
         leader, other = self.leader, self.other
         self.answers[leader].append(self.event(3, put(3, 1)))
         events = self.watch(KEY, b"k")
-        self.assertEqual(next(events), Event("put", b"k", 1, 3, b"v"))
+        self.assertEqual(next(events), WatchEvent("put", b"k", 1, 3, b"v"))
         self.push(leader, 2, *self.event(4, put(4, 2, value=b"w")))
-        self.assertEqual(next(events), Event("put", b"k", 2, 4, b"w"))
+        self.assertEqual(next(events), WatchEvent("put", b"k", 2, 4, b"w"))
         self.push(leader, 2, *self.event(600))
         # it leads no more, and does not know who does
         self.cluster.leader = other.address
         self.answers[other].append(self.event(700, put(650, 9)))
         self.push(leader, 2, Kind.ERROR, requests.encode_error(ErrorCode.NOT_LEADER, "", ""))
-        self.assertEqual(next(events), Event("put", b"k", 9, 650, b"v"))
+        self.assertEqual(next(events), WatchEvent("put", b"k", 9, 650, b"v"))
         self.assertEqual((self.asked[0], self.asked[-1]),
                          ((other, Watch(False, KEY, 0, b"k")),
                           (other, Watch(False, KEY, 600, b"k"))))
@@ -222,10 +241,10 @@ class AgainstNodes(NodesCase):
         events = self.watch(PREFIX, b"p", 20)
         self.cut_when_begun(events, leader)
         found = [next(events) for _ in range(4)]
-        self.assertEqual(found, [Event("gone", b"p", 0, 1, b""),
-                                 Event("put", b"pa", 4, 1, b"1", True),
-                                 Event("put", b"pb", 8, 1, b"2", True),
-                                 Event("put", b"pc", 5, 30, b"\xff", True)])
+        self.assertEqual(found, [WatchEvent("gone", b"p", 0, 1, b""),
+                                 WatchEvent("put", b"pa", 4, 1, b"1", True),
+                                 WatchEvent("put", b"pb", 8, 1, b"2", True),
+                                 WatchEvent("put", b"pc", 5, 30, b"\xff", True)])
         self.assertEqual(self.asked[-1][1].from_index, 20)
         self.answers[leader].append(self.event(40, put(40, 10, b"pd")))
         self.cut_when_begun(events, leader)
@@ -233,6 +252,39 @@ class AgainstNodes(NodesCase):
         asked = [asked.from_index for node, asked in self.asked if node is leader]
         self.assertEqual(asked[:4], [20, 20, 30, 31], "the index of the first page, then on")
         self.assertIn("missed the changes after index 20", self.said[0])
+
+    def test_the_current_keys_are_read_page_by_page(self):
+        leader = self.leader
+        deleted = Change(DELETED, b"pa", 9, 31, b"")
+        self.answers[leader] += [self.event(20), self.event(32, deleted, put(32, 10, b"pd"))]
+        pages = [(30, page(True, (b"pa", 4, b"1"))), (31, page(False, (b"pb", 8, b"[2]")))]
+        unwatched = []
+
+        def read(_):
+            index, payload = pages.pop(0)
+            return Kind.READ_REPLY, requests.encode_read_reply(index, Status.OK, payload)
+
+        def unwatch(body):
+            unwatched.append(body)
+            return Kind.WATCH_EVENT, watches.encode_watch_ended(20)
+        leader.handlers |= {Kind.READ: read, Kind.UNWATCH: unwatch}
+        with self.client.watch(prefix="p", current=True) as events:
+            self.assertEqual(events.index, 1)
+            self.assertEqual(next(events), WatchEvent("put", b"pa", 4, 1, b"1", True))
+            self.assertEqual((len(pages), len(unwatched)), (1, 1))
+            self.assertEqual(next(events).json(), [2])
+            self.assertEqual([next(events)[:4] for _ in range(3)], [
+                ("deleted", b"pa", 9, 1), ("synced", b"p", 0, 31), ("put", b"pd", 10, 32)])
+        self.assertEqual([asked.from_index for node, asked in self.asked if node is leader],
+                         [0, 30])
+
+    def test_the_current_keys_are_refused_at_the_start(self):
+        self.answers[self.leader].append(Refuse(ErrorCode.TOO_LARGE))
+        with self.assertRaises(RefusedError), self.client.watch(prefix="p", current=True):
+            self.fail("the block was entered")
+        for subject in ("key", "queue"):
+            with self.assertRaisesRegex(MalformedError, f"only for a prefix: .* a {subject} "):
+                self.client.watch(**{subject: "k"}, current=True)
 
     def test_a_key_that_is_gone_after_a_gap(self):
         self.answers[self.leader] += [Refuse(ErrorCode.WATCH_GONE), self.event(9, put(9, 3))]
@@ -290,7 +342,7 @@ class AgainstNodes(NodesCase):
         time.sleep(2 * self.client.timeout_s)
         self.assertIsNone(events.take(0.01))
 
-    def poll(self, events: watching.Watching) -> Event:
+    def poll(self, events: watching.Watching) -> WatchEvent:
         return wait_until(lambda: events.take(0), LIMIT_S, "take(0) returns an event")
 
     def test_polling_reads_what_has_arrived(self):
@@ -394,7 +446,7 @@ class CommandLine(NodesCase):
 
     def test_wrong_words(self):
         for words in (["key", ""], ["queue", ""], ["key", "x" * 256], ["table", "x"],
-                      ["key", "k", "--from", "0"]):
+                      ["key", "k", "--from", "0"], ["key", "k", "--current"]):
             with self.subTest(words), contextlib.redirect_stderr(io.StringIO()):
                 try:
                     status = commandline.main(["-s", self.other.address, "watch", *words])

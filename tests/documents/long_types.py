@@ -6,6 +6,8 @@ Each example becomes a module in which its lines keep their numbers, so errors n
 line. An example inherits `client`, and the imports of the examples before it on its page.
 One that begins with a file name inherits nothing, and can be imported by the others.
 `# NAME.py, continued` is appended to that file. `typed_*.py` are checked too.
+
+The check is that of `mypy --strict`. Only the pages in STRICT must also annotate their functions.
 """
 
 import ast
@@ -34,15 +36,28 @@ THIRD_PARTY = (
     "shop",
     "sqlalchemy",
 )
+STRICT = (
+    "raftnet/docs/queues/keys.md",
+    "raftnet/docs/queues/locks.md",
+    "tests/documents/typed_keys.py",
+)
 _CONFIG = f"""\
 [mypy]
 mypy_path = {ROOT}
 follow_imports = silent
 no_site_packages = True
-check_untyped_defs = True
-warn_unused_ignores = True
+strict = True
 [mypy-{",".join(f"{name}.*" for name in THIRD_PARTY)}]
 ignore_missing_imports = True
+"""
+_LENIENT = """\
+disallow_any_generics = False
+disallow_incomplete_defs = False
+disallow_subclassing_any = False
+disallow_untyped_calls = False
+disallow_untyped_decorators = False
+disallow_untyped_defs = False
+warn_return_any = False
 """
 
 
@@ -83,12 +98,17 @@ def main(checker: list[str]) -> int:
         (path, Path(ROOT, path).read_text("utf-8"))
         for path in sorted(glob.glob("tests/documents/typed_*.py", root_dir=ROOT))
     ]
+    assert {page for page, _ in modules} >= set(STRICT), "a page in STRICT has no examples"
     with tempfile.TemporaryDirectory() as folder:
-        Path(folder, "mypy.ini").write_text(_CONFIG)
-        for number, (_, source) in enumerate(modules):
-            Path(folder, f"example{number}.py").write_text(source, "utf-8")
-            if name := re.search(r"(?m)^# (\w+\.py)", source):
-                Path(folder, name[1]).write_text(source, "utf-8")
+        lenient_modules = set()
+        for number, (page, source) in enumerate(modules):
+            names = [f"example{number}", *re.findall(r"(?m)^# (\w+)\.py", source)[:1]]
+            for name in names:
+                Path(folder, f"{name}.py").write_text(source, "utf-8")
+            if page not in STRICT:
+                lenient_modules.update(names)
+        lenient_section = f"[mypy-{','.join(sorted(lenient_modules))}]\n{_LENIENT}"
+        Path(folder, "mypy.ini").write_text(_CONFIG + lenient_section)
         done = subprocess.run(
             [*checker, "."], cwd=folder, check=False, text=True, stdout=subprocess.PIPE
         )

@@ -1,4 +1,4 @@
-"""The manual's ways to keep a copy of the keys with a prefix, as a user would write them.
+"""The ways to keep a copy of the keys with a prefix, as a user would write them.
 
 A recipe is an asynchronous generator that fills the dict `copy`. It yields once when it has listed
 the keys and opened its watch, and then after each event. It calls `store.disturb` wherever another
@@ -24,7 +24,7 @@ def _apply(copy, kind, name, value):
         copy.clear()
     elif kind == "put":
         copy[name] = value
-    else:
+    elif kind != "synced":
         copy.pop(name, None)
 
 
@@ -44,7 +44,26 @@ def _add_listed(store, prefix, copy, key, value):
         store.disturb(prefix)
 
 
+def _is_synced_after(store, prefix, copy, event):
+    """Apply an event of a watch's first listing, and return whether it was the last."""
+    _apply_event(copy, event)
+    if event.listed and len(copy) % _DISTURB_EVERY == 1:
+        store.disturb(prefix)
+    if event.type == "synced":
+        assert len(copy) > len(store.keys[prefix]) - 100, "synced came before the listing's end"
+    return event.type == "synced"
+
+
 # --- the blocking client
+
+
+async def current_keys(store, prefix, copy):
+    with store.client.watch(prefix=prefix, current=True) as events:
+        while not _is_synced_after(store, prefix, copy, events.take(WAIT_S)):
+            pass
+        while True:
+            yield
+            _apply_event(copy, events.take(WAIT_S))
 
 
 def _list(store, prefix, copy):
@@ -98,6 +117,15 @@ async def list_all_shards_then_watch_with_restarts(store, prefix, copy):
 
 
 # --- the asyncio client
+
+
+async def async_current_keys(store, prefix, copy):
+    async with store.async_client.watch(prefix=prefix, current=True) as events:
+        while not _is_synced_after(store, prefix, copy, await events.take(WAIT_S)):
+            pass
+        while True:
+            yield
+            _apply_event(copy, await events.take(WAIT_S))
 
 
 async def _async_list(store, prefix, copy):
@@ -207,7 +235,22 @@ async def http_watch_then_list(store, prefix, copy):
             _apply_json(copy, next(events))
 
 
+async def http_current_keys(store, prefix, copy):
+    path = f"/watch?prefix={prefix.decode()}&current=true"
+    with contextlib.closing(_event_source(store, path)) as events:
+        next(events)
+        store.disturb(prefix)
+        _apply_json(copy, next(events))
+        store.disturb(prefix)
+        while True:
+            yield
+            _apply_json(copy, next(events))
+
+
 RECIPES = (
+    current_keys,
+    async_current_keys,
+    http_current_keys,
     watch_then_list,
     list_then_watch,
     page_then_poll,

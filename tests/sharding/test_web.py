@@ -49,7 +49,7 @@ class WebTest(SqsCase):
 
     async def test_a_watch_of_several_shards_is_refused(self):
         await self.get("/kv/?prefix=flag")
-        for query in ("prefix=flag", "prefix=flag&after=5"):
+        for query in ("prefix=flag", "prefix=flag&after=5", "prefix=flag&current=true"):
             answer = await self.get(f"/watch?{query}")
             self.assertEqual(answer.status, 409)
             self.assertIn(b"a watch cannot span shards", answer.body)

@@ -8,7 +8,8 @@ from collections.abc import AsyncGenerator
 from typing import Any, Self
 from unittest import mock
 
-from raftnet.client.watching import GONE, PREFIX, PUT, QUEUE, SIZE, Event
+from raftnet.client.values.watchevents import GONE, PUT, SIZE, SYNCED, WatchEvent
+from raftnet.client.watching import PREFIX, QUEUE
 from raftnet.errors import MalformedError
 from raftnet.web.streams import source, streams
 from raftnet.web.streams.source import Place, Topic
@@ -28,7 +29,9 @@ class Watching:
         self.index = from_index
         self.place: tuple[int, int] | None = None
         self.is_listing = False
-        self._events: asyncio.Queue[tuple[Event, tuple[int, int] | None, bool]] = asyncio.Queue()
+        self._events: asyncio.Queue[tuple[WatchEvent, tuple[int, int] | None, bool]] = (
+            asyncio.Queue()
+        )
         self.begun.append(self)
 
     async def __aenter__(self) -> Self:
@@ -40,7 +43,7 @@ class Watching:
     def __aiter__(self) -> Watching:
         return self
 
-    async def __anext__(self) -> Event:
+    async def __anext__(self) -> WatchEvent:
         event, self.place, self.is_listing = await self._events.get()
         self.index = event.index
         return event
@@ -54,7 +57,7 @@ class Watching:
         value: bytes = b"v",
     ) -> None:
         """An event."""
-        event = Event(kind, b"k", index, index, value, kind == PUT and place is None)
+        event = WatchEvent(kind, b"k", index, index, value, kind == PUT and place is None)
         self._events.put_nowait((event, place, is_listing))
 
     def put(self, entry: int, value: bytes = b"v") -> None:
@@ -119,6 +122,27 @@ class SourcesTest(unittest.IsolatedAsyncioTestCase):
         await asyncio.sleep(0)
         self.assertEqual(len(Watching.begun), 2, "what the listing had is not told again there")
         waiting.cancel()
+
+    async def test_readers_share_a_watch_after_their_own_listings(self) -> None:
+        topic = Topic(PREFIX, b"", current=True)
+        waiting = []
+        # A new reader, and one that reconnects within its listing.
+        for start, from_index in ((None, 0), (Place(2, 0), 1)):
+            reader = await self.streams.begin(topic, start)
+            await self.stack.enter_async_context(contextlib.aclosing(reader))
+            self.assertEqual(await anext(reader), b"retry: 1000\nid: 2.0\n\n")
+            listing = asyncio.create_task(self.ids(reader))
+            await asyncio.sleep(0)
+            own = Watching.begun[-1]
+            self.assertEqual(own.asked, (PREFIX, b"", from_index))
+            own.tell(PUT, 1, is_listing=True)
+            own.tell(SYNCED, 9)
+            self.assertEqual(await listing, ["2.0", "10.0"])
+            waiting.append(asyncio.create_task(self.ids(reader)))
+            await asyncio.sleep(0)
+        self.assertEqual([watch.asked[2] for watch in Watching.begun], [0, 9, 1])
+        Watching.begun[1].put(10)
+        self.assertEqual(await asyncio.gather(*waiting), [["10.1"], ["10.1"]])
 
     async def test_a_reader_that_reads_nothing_is_left_behind(self) -> None:
         self.enterContext(mock.patch.object(source, "HELD_BYTES", 10_000))

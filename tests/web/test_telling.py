@@ -9,6 +9,7 @@ import unittest
 from typing import Any
 from unittest import mock
 
+from raftnet.client import watching
 from raftnet.web.api.api import Api
 from raftnet.web.http.messages import Request
 from tests.support import forks
@@ -34,13 +35,15 @@ class EventSource:
         self.last_id = ""
         self.events: list[dict[str, Any]] = []
 
-    async def read(self, api: Api, rng: random.Random | None = None) -> None:
-        """Until the last event; with `rng` perhaps only to anywhere."""
+    async def read(
+        self, api: Api, rng: random.Random | None = None, until_bytes: int = 10**9
+    ) -> None:
+        """Until the last event, or `until_bytes`; with `rng` perhaps only to anywhere."""
         headers = {"last-event-id": self.last_id} if self.last_id else {}
         request = Request("GET", "/watch", self.query, headers)
         response = await api.begin(request).answer(request)
         assert response.status == 200, response
-        left, text = rng.randrange(1, 4000) if rng else 10**9, b""
+        left, text = rng.randrange(1, 4000) if rng else until_bytes, b""
         async with contextlib.aclosing(response.body) as body:  # type: ignore[type-var]
             async for piece in body:
                 text += piece[:left]
@@ -72,6 +75,42 @@ class ChangesTest(NodesCase):
         for seed in range(runs(1, 20)):
             with self.subTest(seed=seed):
                 await self._random_load(random.Random(seed))
+
+    async def test_a_copy_is_right_wherever_its_reader_reconnects(self) -> None:
+        self.enterContext(mock.patch.object(watching, "PAGE_KEYS", 3))
+        keys = {f"copy/{number}": "first" for number in range(10)}
+        await self.client.execute([{"put": key, "value": value} for key, value in keys.items()])
+        reader, rng = EventSource("prefix=copy/&current=true"), random.Random(1)
+        for step in range(12):
+            await reader.read(self.web()[1], until_bytes=40 + 150 * step)
+            gone, *changed = rng.sample(sorted(keys), 3)
+            del keys[gone]
+            values = dict.fromkeys([*changed, f"copy/new{step}"], str(step))
+            keys |= values
+            puts = [{"put": key, "value": value} for key, value in values.items()]
+            await self.client.execute([{"delete": gone}, *puts])
+            if any(event["type"] == "synced" for event in reader.events):
+                break
+        await self.client.kv_put("copy/last", LAST)
+        await reader.read(self.api)
+        copy = {}
+        for event in reader.events:
+            if event["type"] == "gone":
+                copy.clear()
+            elif event["type"] == "put":
+                copy[event["key"]] = event["value"]
+            elif event["type"] == "deleted":
+                del copy[event["key"]]
+        self.assertEqual(copy, keys | {"copy/last": LAST})
+        types = [event["type"] for event in reader.events]
+        self.assertGreater(types.count("gone"), 3)
+        # Reconnecting after `synced` brings only the changes.
+        self.assertEqual(types[types.index("synced") + 1 :], ["deleted"] + ["put"] * 4)
+
+    async def test_current_needs_a_prefix(self) -> None:
+        answer = await self.get("/watch?key=a&current=true")
+        self.assertEqual(answer.status, 400)
+        self.assertIn(b"current is only for a prefix", answer.body)
 
     async def _random_load(self, rng: random.Random) -> None:
         index = (await self.client.leader_status()).commit_index

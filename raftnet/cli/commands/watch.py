@@ -14,6 +14,7 @@ from raftnet.cli.output import Output
 from raftnet.client import watching
 from raftnet.client.client import Client
 from raftnet.client.values.checks import key_name, queue_name, short_text
+from raftnet.client.values.watchevents import SIZE, WatchEvent
 from raftnet.report.jsonforms import watched_object
 
 COMMANDS = Commands()
@@ -81,9 +82,9 @@ def watch(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     return DONE
 
 
-def _line(event: watching.Event) -> bytes:
+def _line(event: WatchEvent) -> bytes:
     kind = _LISTED if event.listed else event.type
     value = event.value
-    if event.type == watching.SIZE:
+    if event.type == SIZE:
         value = "leased {} delayed {} bytes {}".format(*event.sizes).encode()
     return b"%d\t%b\t%b\t%d\t%b" % (event.index, kind.encode(), event.name, event.version, value)

@@ -25,9 +25,9 @@ from raftnet.client.core.session import Refusal
 from raftnet.client.values.arguments import check_callback, check_watch_options
 from raftnet.client.values.statuses import check_status
 from raftnet.client.values.times import Time, to_seconds
+from raftnet.client.values.watchevents import WatchEvent
 from raftnet.client.watching import (
     OUTAGE_S,
-    Event,
     Outages,
     WatchExchange,
     checked_current,
@@ -102,13 +102,7 @@ class AsyncWatching(Outages):
     """The endless stream of events that AsyncClient.watch returns. Iterate over it with `async
     for`, inside `async with`, or call `close` when you are done.
 
-    An Event has a `type`: "put", "deleted" or "expired" for a key, and "size" for a queue. `name`
-    is the key or queue, `value` or `text` the key's new value, and `index` a log index. In a "size"
-    event, `version` is the number of ready messages, and `sizes` is (leased messages, delayed
-    messages, bytes of the ready messages).
-
-    If the cluster no longer has the changes that a watch has missed, the watch yields an event of
-    the type "gone". A *listing* follows: one event, with `listed` set, for each current key.
+    Each event is a WatchEvent, whose help() describes its types and fields.
 
     A watch without `from_index` has started when the `async with` block is entered. Without such a
     block, the next call of the task that created the watch waits for that start.
@@ -168,8 +162,8 @@ class AsyncWatching(Outages):
 
     @property
     def is_listing(self) -> bool:
-        """Whether a listing, which follows a "gone" event, still has events to yield. While this is
-        true, a program that rebuilds a copy of the keys has only some of them."""
+        """Whether a listing of the current keys still has events to yield. While this is true, a
+        program that builds a copy of the keys has only some of them."""
         return super().is_listing
 
     @property
@@ -207,7 +201,7 @@ class AsyncWatching(Outages):
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> Event:
+    async def __anext__(self) -> WatchEvent:
         exchange = self._exchange
         while self._task is not None or not exchange.has_events:
             if self._task is not None:
@@ -221,7 +215,7 @@ class AsyncWatching(Outages):
                     self._run_in_task(self._follow_move(error))
         return exchange.take()
 
-    async def take(self, wait_s: Time | None = math.inf) -> Event | None:
+    async def take(self, wait_s: Time | None = math.inf) -> WatchEvent | None:
         """Return the next event, or None if none arrives within `wait_s` (default: no limit). The
         watch stays open after a timeout. With 0, this returns an event that has already arrived."""
         limit_s = None

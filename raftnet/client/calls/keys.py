@@ -4,6 +4,8 @@ A read with an address in `local` is answered by that node, and may be stale. Wi
 linearizable.
 """
 
+from itertools import repeat
+
 from raftnet.client.calls.cluster import read_log
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Command, Items, ItemSteps, Question, Steps, read
@@ -16,7 +18,7 @@ from raftnet.client.values.checks import (
     milliseconds,
     short_text,
 )
-from raftnet.client.values.messages import KeyItem
+from raftnet.client.values.messages import KeyItem, KeyPage, ListedKey
 from raftnet.client.values.times import Time
 from raftnet.errors import ErrorCode, MalformedError, RefusedError
 from raftnet.raft.entry import EntryKind
@@ -27,7 +29,9 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.slots import INDEX_BITS, INDEX_MASK
 
-KeyRow = tuple[bytes, int, bytes]  # key, version and value, as Client.kv_list yields them
+KeyRow = tuple[
+    bytes, int, bytes
+]  # key, version and value: a ListedKey without names, which is faster
 Page = tuple[bool, list[KeyRow]]  # whether more keys follow, and the keys
 
 KEYS_PAGE = 1_000
@@ -77,7 +81,7 @@ def delete(key: str | bytes, condition: Condition | dict) -> Command[int | None]
 
 
 def pages(prefix: str | bytes, local: str | None) -> ItemSteps:
-    """Yield Items of (key, version, value) for all keys with the prefix, page by page.
+    """Yield Items of ListedKey for all keys with the prefix, page by page.
 
     The caller's `read_index` stays that of the first page, even if the caller reads something else
     between two items. A watch from a later index would miss changes to the keys of earlier pages.
@@ -85,7 +89,7 @@ def pages(prefix: str | bytes, local: str | None) -> ItemSteps:
     caller, (has_more, items) = yield from _with_caller(page(prefix, b"", KEYS_PAGE, local))
     first_index = caller.read_index
     while items:
-        yield Items(items)
+        yield Items(_listed_keys(items))
         caller.read_index = first_index
         if not has_more:
             return
@@ -96,7 +100,7 @@ def pages(prefix: str | bytes, local: str | None) -> ItemSteps:
 
 def next_page(
     prefix: str | bytes, after: str | bytes, limit: int, local: str | None
-) -> Steps[Page]:
+) -> Steps[KeyPage]:
     """Read a page for a program that does its own paging. If the page continues the caller's
     previous one, `read_index` stays that of the listing's first page, as in `pages`."""
     prefix = short_text(prefix, "prefix")
@@ -109,7 +113,12 @@ def next_page(
     if has_more and items:
         last_key, _, _ = items[-1]
         caller.open_listing = (prefix, last_key), caller.read_index
-    return has_more, items
+    return KeyPage(has_more, _listed_keys(items))
+
+
+def _listed_keys(rows: list[KeyRow]) -> list[ListedKey]:
+    # ListedKey._make would cost a call of a Python function for each key.
+    return list(map(tuple.__new__, repeat(ListedKey), rows))
 
 
 def _with_caller(question: Question[Page]) -> Steps[tuple[CallerState, Page]]:

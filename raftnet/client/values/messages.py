@@ -57,6 +57,32 @@ class KeyItem(kvcommands.KvItem):
         return read_json(self.value, "the value")
 
 
+class ListedKey(NamedTuple):
+    """A key of a listing, as the named tuple (`key`, `version`, `value`). The key and the value are
+    bytes. As for a KeyItem, `text` and `json()` decode the value."""
+
+    key: bytes
+    version: int
+    value: bytes
+
+    @property
+    def text(self) -> str:
+        """The value, decoded as UTF-8."""
+        return self.value.decode("utf-8", "surrogateescape")
+
+    def json(self) -> Any:
+        """Return the value, decoded as JSON. Raises MalformedError if it is not JSON."""
+        return read_json(self.value, "the value")
+
+
+class KeyPage(NamedTuple):
+    """The result of Client.kv_page, as the named tuple (`has_more`, `items`). `has_more` says
+    whether more keys follow, and `items` is a list of ListedKey."""
+
+    has_more: bool
+    items: list[ListedKey]
+
+
 class QueueSize(NamedTuple):
     """The ready messages of a queue, and their bytes. It is false if no message is ready, even if
     others are leased or delayed: Queue.describe counts those."""

@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 
 from raftnet.client.calls.transactions import ABSENT
 from raftnet.client.values.checks import U64_MAX, key_name
-from raftnet.client.values.messages import KeyItem
-from raftnet.client.watching import GONE, PUT
+from raftnet.client.values.messages import KeyItem, ListedKey
+from raftnet.client.values.watchevents import GONE, PUT
 from raftnet.errors import RaftnetError
 from raftnet.report.jsonforms import item_object, key_object
 from raftnet.web.api import answers, nodes
@@ -241,7 +241,7 @@ async def list_keys(call: Call) -> Response:
     return response
 
 
-async def _pages(call: Call) -> AsyncIterator[list[tuple[bytes, int, bytes]]]:
+async def _pages(call: Call) -> AsyncIterator[list[ListedKey]]:
     """Yield pages of the selected keys in byte order, each key as (name, version, value)."""
     prefix = call.given.get("prefix", b"")
     after = call.given.get("after", b"")
@@ -262,7 +262,7 @@ async def _pages(call: Call) -> AsyncIterator[list[tuple[bytes, int, bytes]]]:
 
 async def _object_pages(
     call: Call,
-    pages: AsyncIterator[list[tuple[bytes, int, bytes]]],
+    pages: AsyncIterator[list[ListedKey]],
 ) -> AsyncIterator[list[dict[str, Any]]]:
     """Yield each page of keys as a list of JSON objects."""
     # Every object gets the log index at which the first page was read. A client that watches from
@@ -273,14 +273,14 @@ async def _object_pages(
         yield await asyncio.to_thread(_page_objects, page, index)  # values may be long
 
 
-def _page_objects(page: list[tuple[bytes, int, bytes]], index: int | None) -> list[dict[str, Any]]:
+def _page_objects(page: list[ListedKey], index: int | None) -> list[dict[str, Any]]:
     """Return a JSON object for each key of the page, with the log index of the listing. Each
     item of the page is (name, version, value)."""
     return [key_object(*item) | {"index": index} for item in page]
 
 
 async def _text_pieces(
-    pages: AsyncIterator[list[tuple[bytes, int, bytes]]],
+    pages: AsyncIterator[list[ListedKey]],
 ) -> AsyncGenerator[bytes]:
     """Yield each page of keys as text, with one name per line. The names are escaped for use in a
     URL, except for their slashes."""

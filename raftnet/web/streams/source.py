@@ -22,7 +22,8 @@ from typing import NamedTuple
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.aio.watching import AsyncWatching
 from raftnet.client.core.clocks import clock
-from raftnet.client.watching import QUEUE, SYNCED, Event
+from raftnet.client.values.watchevents import SYNCED, WatchEvent
+from raftnet.client.watching import QUEUE
 from raftnet.errors import RaftnetError
 from raftnet.report.jsonforms import watched_object
 from raftnet.web.http.messages import json_line
@@ -126,7 +127,7 @@ class Source:
             self.is_over = True
             self._wake_readers()
 
-    def _place_after(self, event: Event) -> Place:
+    def _place_after(self, event: WatchEvent) -> Place:
         """Return the place from which a reader continues after this event, and note any gap."""
         watch = self._watch
         if self.topic.what == QUEUE:

@@ -21,7 +21,8 @@ import re
 from collections.abc import AsyncIterator
 
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.watching import KEY, PUT, QUEUE, Event
+from raftnet.client.values.watchevents import PUT, WatchEvent
+from raftnet.client.watching import KEY, QUEUE
 from raftnet.errors import MalformedError
 from raftnet.report.jsonforms import watched_object
 from raftnet.web.http.messages import json_line
@@ -78,7 +79,7 @@ class Streams:
         index = self._client.read_index or 0
         initial_data = b""
         if topic.what == KEY and item is not None:
-            event = Event(PUT, topic.name, item.version, index, item.value)
+            event = WatchEvent(PUT, topic.name, item.version, index, item.value)
             initial_data = b"data: %b\n" % json_line(watched_object(event))
         return self._pieces(topic, behind(index), is_start_reached=True, initial_data=initial_data)
 
