@@ -1,10 +1,10 @@
-"""After a listing of several pages, a watch from `read_index` must miss no change."""
+"""A listing yields named tuples, and a watch from its `read_index` must miss no change."""
 
 import sys
 import unittest
 from unittest import mock
 
-from raftnet.client import Client
+from raftnet.client import Client, ListedKey
 from raftnet.client.calls import keys
 from tests.client import asyncface
 from tests.client.fakenode import FakeCluster
@@ -23,6 +23,16 @@ class ReadIndexTest(unittest.TestCase):
             self.client.kv_put(name, "old")
         self.first_index = len(self.cluster.entries)
         self.enterContext(mock.patch.object(keys, "KEYS_PAGE", 1))
+
+    def test_items_have_names_and_still_unpack(self):
+        version = self.client.kv_put("q", json=[1])
+        page = self.client.kv_page("q")
+        self.assertEqual(page, (False, [(b"q", version, b"[1]")]))
+        self.assertIs(page.has_more, False)
+        for item in (page.items[0], next(self.client.kv_list("q"))):
+            self.assertIsInstance(item, ListedKey)
+            self.assertEqual((item.key, item.version, item.value), (b"q", version, b"[1]"))
+            self.assertEqual((item.text, item.json()), ("[1]", [1]))
 
     def test_each_page_of_a_listing_has_the_index_of_the_first(self):
         seen = []
