@@ -144,6 +144,11 @@ class SourcesTest(unittest.IsolatedAsyncioTestCase):
         Watching.begun[1].put(10)
         self.assertEqual(await asyncio.gather(*waiting), [["10.1"], ["10.1"]])
 
+    async def test_a_new_reader_gets_no_listing_that_began_before_its_request(self) -> None:
+        first = source.Source(mock.Mock(), Topic(PREFIX, b"", current=True), source.NO_KEYS)
+        self.addCleanup(first.leave, first.enter(source.NO_KEYS))
+        self.assertFalse(first.has(source.NO_KEYS, is_known=False))
+
     async def test_a_reader_that_reads_nothing_is_left_behind(self) -> None:
         self.enterContext(mock.patch.object(source, "HELD_BYTES", 10_000))
         now = 0.0

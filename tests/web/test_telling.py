@@ -82,7 +82,7 @@ class ChangesTest(NodesCase):
         await self.client.execute([{"put": key, "value": value} for key, value in keys.items()])
         reader, rng = EventSource("prefix=copy/&current=true"), random.Random(1)
         for step in range(12):
-            await reader.read(self.web()[1], until_bytes=40 + 150 * step)
+            await asyncio.wait_for(reader.read(self.web()[1], until_bytes=40 + 150 * step), 60)
             gone, *changed = rng.sample(sorted(keys), 3)
             del keys[gone]
             values = dict.fromkeys([*changed, f"copy/new{step}"], str(step))
@@ -92,7 +92,7 @@ class ChangesTest(NodesCase):
             if any(event["type"] == "synced" for event in reader.events):
                 break
         await self.client.kv_put("copy/last", LAST)
-        await reader.read(self.api)
+        await asyncio.wait_for(reader.read(self.api), 60)
         copy = {}
         for event in reader.events:
             if event["type"] == "gone":
