@@ -158,11 +158,12 @@ REPLACES = {
     "json": ("message", "messages", "value"),
     "prefix": ("key",),
     "queue": ("key",),
+    "current": ("key",),
     "cron": ("every_s", "every"),
     "zone": ("every_s", "every"),
 }
 # A parameter on the left is valid only together with the one on the right.
-NEEDS = {"zone": "cron"}
+NEEDS = {"zone": "cron", "current": "prefix"}
 
 
 def example_of(call, parameter):

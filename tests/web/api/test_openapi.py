@@ -52,7 +52,7 @@ class DocumentTest(unittest.TestCase):
             for parameter in operation["parameters"]
             if parameter.get("allowEmptyValue")
         }
-        self.assertEqual(marked, {"lines", "peek", "raw", "running"})
+        self.assertEqual(marked, {"current", "lines", "peek", "raw", "running"})
 
     def test_a_table(self) -> None:
         async def answer(_: object) -> None: ...
