@@ -134,7 +134,7 @@ def import_file(client: Client, arguments: argparse.Namespace, output: Output) -
         output.line(f"imported {_summary(run.counts)}")
     if run.skipped:
         output.say(
-            f"skipped {counted(run.skipped, 'message')} that an earlier import of this file has "
+            f"skipped {counted(run.skipped, 'message')} that an earlier import has "
             "added; to add them once more, use --again NAME"
         )
     if run.kept:

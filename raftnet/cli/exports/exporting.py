@@ -5,7 +5,6 @@ attributes of SQS queues. Each queue's settings come before its messages. Subscr
 schedules come last.
 """
 
-import os
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
@@ -50,13 +49,19 @@ class Export:
     def run(self) -> None:
         """Write the whole export. After an error, it lacks its last line."""
         now = datetime.now(UTC).isoformat(timespec="seconds")
-        self._write([self._lines.of(Header(os.urandom(16).hex(), now))])
+        self._write([self._lines.of(Header(self._source(), now))])
         self._write_keys()
         for queue, origins in self._selected_queues():
             self._write_queue(queue, origins)
         self._write_subscriptions()
         self._write_schedules()
         self._write([self._lines.of(End())])
+
+    def _source(self) -> str:
+        """Return the id of the cluster, or of the sharded store."""
+        cluster_id = self._client.leader_status().cluster_id
+        shard_map = self._client.shard_map
+        return (shard_map.store_id if shard_map else cluster_id).hex()
 
     def _write(self, lines: list[str], kind: str = "") -> None:
         # Only a dead-letter setting can have a surrogate, and this makes a JSON escape of it.

@@ -23,7 +23,6 @@ from raftnet.client.calls.steps import Command
 from raftnet.client.calls.topics import as_text
 from raftnet.client.client import Client
 from raftnet.client.running import perform
-from raftnet.client.values.checks import to_bytes
 from raftnet.errors import RefusedError, StateRefusedError
 from raftnet.limits import MIB, MachineConfig
 from raftnet.report.queuefindings import shown_name
@@ -53,9 +52,9 @@ class Import:
         self._client = client
         self._output = output
         self._overwrite = overwrite
-        self._again = to_bytes(again)
+        self._again = again
         self._role = client.rights().role
-        self._export_id: bytes | None = None
+        self._source = ""
         self._queues: dict[bytes, QueueImport] = {}
         # The batch. Each record follows the number of its line.
         self._keys: dict[bytes, tuple[int, Key]] = {}
@@ -98,8 +97,8 @@ class Import:
                 self._subscriptions.append((line, record))
             case Schedule():
                 self._schedules.append((line, record))
-            case Header(id):
-                self._export_id = to_bytes(id)
+            case Header(source):
+                self._source = source
 
     def _write_batch(self) -> None:
         for batch in keyitems.batches(self._client, self._keys.values(), lambda row: row[1][:2]):
@@ -123,9 +122,10 @@ class Import:
 
     def _write_messages(self, queue: bytes, runs: list[Messages]) -> None:
         if queue not in self._queues:
-            # A file without a header is recognized by the first message of each queue.
-            file_id = self._export_id or runs[0].bodies[0]
-            self._queues[queue] = QueueImport(self._client, queue, self._again + b"\0" + file_id)
+            # A second export of the same messages has the same identity. So a pipe from `export`
+            # to `import` can be repeated too.
+            identity = self._again, self._source, runs[0].first_id, runs[0].bodies[0]
+            self._queues[queue] = QueueImport(self._client, queue, ascii(identity).encode())
         added = self._queues[queue].add(runs)
         self.counts["message"] += added
         self.skipped += sum(len(run.bodies) for run in runs) - added

@@ -93,14 +93,14 @@ class _Reader:
                     run = None
                     continue
                 self._has_records = True
-                fields.pop("id", None)
+                former_id = fields.pop("id", None)
                 body = _body(fields)
                 if fields != self._option_fields:
                     self._options = _message_options(dict(fields))
                     self._option_fields = fields
                     run = None
                 if run is None:
-                    run = Messages(self._options, [])
+                    run = Messages(self._options, [], former_id)
                     records.append((self.line, run))
                 run.bodies.append(body)
         except (MalformedError, RefusedError) as error:
@@ -271,11 +271,11 @@ def _header(fields: Fields) -> Header:
     version = fields.pop("format", None)
     if version != FORMAT:
         raise MalformedError(
-            f"the file has the format {shown_json(version)}, but this raftnet reads only {FORMAT}: "
-            "upgrade raftnet"
+            f'"format" must be the number {FORMAT}, not {shown_json(version)}: if a later version '
+            "has written the file, upgrade raftnet"
         )
     fields.pop("time", None)
-    return Header(_name(fields, "id").decode(errors="surrogateescape"))
+    return Header(_name(fields, "source").decode(errors="surrogateescape"))
 
 
 def _key(fields: Fields) -> Key:

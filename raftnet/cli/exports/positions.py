@@ -82,7 +82,7 @@ class QueueImport:
     def _skip_imported(self, runs: list[Messages]) -> list[Messages]:
         """Return the messages after the stored position."""
         remaining = []
-        for options, bodies in runs:
+        for options, bodies, _ in runs:
             skipped = max(self._stored.messages - self._read.messages, 0)
             self._read = self._read.after(bodies[:skipped])
             if len(bodies) > skipped:
@@ -96,7 +96,7 @@ class QueueImport:
         unchanged = ABSENT
         if self._stored.messages:
             unchanged = Condition(ConditionKind.EQUALS, self._stored.encode())
-        commands = [restores.encode_restore(*run) for run in runs]
+        commands = [restores.encode_restore(run.options, run.bodies) for run in runs]
         commands.append(kvcommands.encode_kv_put(self._key, position.encode(), _KEPT_MS))
         condition = transactions.KeyCondition(self._key, unchanged)
         transaction = Command(transactions.encode_transact([condition], commands), lambda *_: None)
@@ -121,6 +121,6 @@ class QueueImport:
 
     def _mismatch(self) -> MalformedError:
         return MalformedError(
-            f"an earlier import of this file added other messages to {shown_name(self._queue)}: "
-            "use the same file to continue it, or add --again NAME to import all of this one"
+            f"an earlier import into {shown_name(self._queue)} began with the same message, but "
+            "continued with others: use its file, or add --again NAME to import all of this one"
         )

@@ -23,9 +23,9 @@ type Fields = dict[str, Any]
 
 
 class Header(NamedTuple):
-    """The first record of an export. `id` distinguishes it from all other exports."""
+    """The first record of an export. `source` names the cluster or system that it is from."""
 
-    id: str
+    source: str
     time: str = ""
 
 
@@ -49,6 +49,7 @@ class Messages(NamedTuple):
 
     options: RestoreOptions
     bodies: list[bytes]
+    first_id: object = None  # the former id of the first message, if the file has it
 
 
 class Subscription(NamedTuple):
@@ -105,8 +106,8 @@ class Lines:
 
 def _fields_of(record: Header | Key | QueueSettings | Subscription | Schedule | End) -> Fields:
     match record:
-        case Header(id, time):
-            return {"type": "export", "format": FORMAT, "id": id, "time": time}
+        case Header(source, time):
+            return {"type": "export", "format": FORMAT, "source": source, "time": time}
         case Key(name, value, ttl_ms):
             return {"type": "key", **_bytes(key=name, text=value), **_seconds(ttl=ttl_ms)}
         case QueueSettings(queue, values):

@@ -50,6 +50,11 @@ class ShardsTest(ClustersCase):
         self.assertEqual(set(map(client.shard_of, randomstates.ROOTS)), {1, 2})
 
         text = self.run_command(cluster.addresses, "export")
+        other_shard = client.shard_map.shards[1].addresses
+        headers = [text, self.run_command(other_shard, "export")]
+        self.assertEqual(
+            len({json.loads(each.partition("\n")[0])["source"] for each in headers}), 1
+        )
         client, cluster = self.start()
         self.run_command(cluster.addresses, "import", "-", given=text)
         self.assertEqual(randomstates.describe(client), expected)

@@ -151,11 +151,25 @@ class ImportTest(ExportCase):
         self.out("import", "-", given=message_lines("another file"))
         self.assertEqual(self.texts(), [*"aabaab", "another file"])
 
+    def test_a_second_export_of_the_same_messages_continues_the_first(self):
+        def copy():
+            data = self.out("export", "-q", "q").replace('"queue":"q"', '"queue":"copy"')
+            self.run_words("import", "-", given=data.encode())
+            return self.texts("copy")
+
+        self.queue.enqueue("a")
+        self.assertEqual(copy(), ["a"])
+        self.queue.enqueue("b")
+        self.assertEqual(copy(), ["a", "b"])
+        self.queue.purge()
+        self.queue.enqueue_batch(["a", "b"])  # other messages with the same bodies
+        self.assertEqual(copy(), [*"abab"])
+
     def test_a_file_that_differs_from_the_imported_one_is_refused(self):
         self.out("import", "-", given=message_lines("a", "b"))
         for texts in "ac", "acd", "a":
             status, _, err = self.run_words("import", "-", given=message_lines(*texts))
-            self.assertEqual((status, "added other messages to q" in err), (2, True), texts)
+            self.assertEqual((status, "continued with others" in err), (2, True), texts)
         self.assertEqual(self.texts(), ["a", "b"])
 
     def test_a_faulty_file_changes_nothing(self):

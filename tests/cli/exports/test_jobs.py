@@ -4,6 +4,7 @@ import io
 import json
 import unittest
 from datetime import date
+from unittest import mock
 
 from raftnet.cli.exports.exporting import Export
 from raftnet.cli.exports.importing import Import
@@ -20,7 +21,8 @@ def export(client):
     """Return the export, and the lines on stderr."""
     output = Output(io.BytesIO(), io.StringIO())
     client.rights = lambda: ROOT
-    Export(client, output, None, None).run()
+    with mock.patch.object(Export, "_source", lambda _: "memory"):
+        Export(client, output, None, None).run()
     return output.stdout.getvalue(), output.stderr.getvalue().splitlines()
 
 

@@ -8,7 +8,7 @@ from raftnet.cli.exports.records import Key, Lines, Messages
 from raftnet.errors import MalformedError
 from raftnet.wire.restores import RestoreOptions
 
-HEADER = '{"type":"export","format":1,"id":"a"}\n'
+HEADER = '{"type":"export","format":1,"source":"a"}\n'
 MESSAGE = '{"type":"message","queue":"q","text":"Müller\\r\\n"}\n'
 KEY = '{"type":"key","key":"k","base64":"/wA=","ttl":"1m"}\n'
 END = '{"type":"end"}\n'
@@ -49,7 +49,7 @@ class ParsingTest(unittest.TestCase):
                 self.assertEqual(records_of(text.encode(encoding), named, block_bytes), expected)
 
     def test_null_is_an_absent_field(self):
-        line = message_with('"group":null,"ttl":null,"priority":null,"base64":null,"id":"x"')
+        line = message_with('"group":null,"ttl":null,"priority":null,"base64":null')
         self.assertEqual(records_of(line.encode()), [Messages(RestoreOptions(b"q"), [b"m"])])
 
     def test_written_messages_read_back_exactly(self):
@@ -95,7 +95,9 @@ class ParsingTest(unittest.TestCase):
         ):
             self.assert_refused(f"^line 4: .*{text}", f"{HEADER}\n{MESSAGE}{line}{MESSAGE}{END}")
         self.assert_refused("^line 5: the export has ended", FILE + MESSAGE)
-        self.assert_refused("^line 1: .* format 2", FILE.replace('"format":1', '"format":2'))
+        self.assert_refused(
+            "^line 1: .*must be the number 1, not 2", FILE.replace('"format":1', '"format":2')
+        )
         self.assert_refused("^line 1 is not utf-8 .* --encoding", FILE.encode("utf-16"))
 
     def test_an_endless_line_is_refused(self):

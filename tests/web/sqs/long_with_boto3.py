@@ -63,6 +63,23 @@ class OperationsTest(BotoCase):
         cls.serve(3)
         cls.sqs = cls.connect()
 
+    def test_a_fifo_queue_works_after_an_export_and_an_import(self):
+        url = self.create(fifo=True, VisibilityTimeout="77")
+        for body in "ab":
+            options = {"MessageGroupId": "g", "MessageDeduplicationId": body}
+            self.send(url, body, MessageAttributes=ATTRIBUTES, **options)
+        servers = self.served.cluster.addresses
+        exported = launch.mqclient(servers, "export", "-q", name_of(url)).stdout
+        self.sqs.delete_queue(QueueUrl=url)
+        self.assertEqual(launch.mqclient(servers, "import", "-", given=exported).returncode, 0)
+        self.assertEqual(self.attributes(url)["VisibilityTimeout"], "77")
+        received = self.receive(url, MessageAttributeNames=["All"])
+        self.assertEqual(bodies(received), ["a", "b"])
+        for message in received:
+            self.assertEqual(message["MessageAttributes"], ATTRIBUTES)
+            self.delete(url, message)
+        self.assertEqual(self.native(url).describe().held_bytes, 0)
+
     # --- queues
 
     def test_a_queue_is_created_found_and_deleted(self):
