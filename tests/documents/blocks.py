@@ -5,7 +5,7 @@
 | `sh` | types in each line; what comes is not shown |
 | `console` | types in what follows `$` or `HOST$`; the lines under it come |
 | `python` | runs it; `print(...)  # TEXT` prints TEXT; or saves it, if it begins `# NAME.py` |
-| `javascript` | runs it in node; `console.log(...)  // TEXT` prints TEXT |
+| `javascript` | likewise in node, with `console.log(...)  // TEXT` and `// NAME.mjs` |
 | `ini` | makes a unit of systemd of it, which `systemctl` starts then |
 | `text`, `yaml`, `mermaid`, or none | reads it: a picture, or a file for another program |
 
@@ -87,6 +87,14 @@ def steps(block: Block) -> list[Step]:
             command += "\n" + document + end
         found.append(Step(command, None if re.search(r" &( +#|$)", command) else shown, host=host))
     return found
+
+
+def file_name(block: Block) -> str:
+    """Return the name under which a reader saves the block, or "" if it is not a file."""
+    if block.language not in (PYTHON, SCRIPT):
+        return ""
+    found = re.match(r"(?:#|//) (\w+\.(?:py|mjs))\n", block.text)
+    return found[1] if found else ""
 
 
 def printed(block: Block) -> str | None:

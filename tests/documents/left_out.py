@@ -15,6 +15,7 @@ DOCUMENTS = {
     "operating/nodes.md": "needs the cluster of install.md: test_operating.py runs it",
     "operating/upgrade.md": "needs the cluster of install.md: test_operating.py runs it",
     "operating/web.md": "needs the cluster of install.md: test_operating.py runs it",
+    "queues/other-languages.md": "needs Node.js 26: long_other_languages.py runs it",
     "switching/airflow.md": "needs Airflow: celery/long_airflow.py runs it",
     "switching/celery.md": "needs Celery: celery/long_manual.py runs it",
     "switching/sqs.md": "needs the SDKs: web/sqs/long_with_{examples,celery}.py run it",

@@ -41,7 +41,6 @@ _CLUSTER = re.compile(r"(python3 tools/localcluster\.py|raftnet cluster)(?: (res
 _NODE = re.compile(r"(python3 node\.py|raftnet node) ")
 _WEB = re.compile(r"(python3 tools/dashboard\.py|raftnet web) ")
 _BACKGROUND = re.compile(r"(raftnet|python3) .* &$")
-_FILE = re.compile(r"# (\w+\.py)\n")
 _IMPORT = re.compile(r"^(?:from|import) (\w+)", re.MULTILINE)
 _WEB_PLACE = f"{HOST}:8080"  # of a local cluster
 _SERVICE = re.compile(r"systemctl (enable --now|stop|restart) (raftnet\S+)")
@@ -139,9 +138,9 @@ class Terminal(contextlib.ExitStack):
 
     def read(self, block: Block) -> None:
         """Do what it says; raises DocumentError where something else comes."""
-        if block.language == blocks.PYTHON and (name := _FILE.match(block.text)):
-            Path(self.folder, name[1]).write_text(self._addresses.ours(block.text), "utf-8")
-            self._modules.add(name[1].removesuffix(".py"))
+        if name := blocks.file_name(block):
+            Path(self.folder, name).write_text(self._addresses.ours(block.text), "utf-8")
+            self._modules.add(name.removesuffix(".py"))
         elif block.language in (blocks.PYTHON, blocks.SCRIPT):
             came = self._run_code(block)
             shown = blocks.printed(block)
