@@ -13,6 +13,7 @@ import signal
 import subprocess
 import tempfile
 import threading
+import time
 import unittest
 from pathlib import Path
 
@@ -127,6 +128,7 @@ class Recipes(unittest.TestCase):
         for process in (*self.cluster.nodes, self.web):
             if not process.running:
                 process.start()
+        wait_until(lambda: not self.queue.waiters(), WAIT_S, "earlier consumers have left")
         self.queue.purge(leased=True)
 
     def start(self, *words, **variables):
@@ -235,7 +237,7 @@ class Recipes(unittest.TestCase):
 
         # The slow job and the long lock outlast their first 30 s.
         expiry_ms = first_lease.taken_ms + LEASE_MS
-        threading.Event().wait(max(0, expiry_ms - self.queue.leases()[0]) / 1000)
+        time.sleep(max(0, expiry_ms - self.queue.leases()[0]) / 1000)  # cheaper than polling
         wait_until(lambda: self.queue.leases()[0] > expiry_ms + 1000, WAIT_S, "the first 30 s")
         self.assertIn(first_lease.delivery, [lease.delivery for lease in self.queue.leases()[1]])
         with self.assertRaises(LockError), self.client.lock("mail/long", wait_s=0):
