@@ -10,6 +10,7 @@ import json
 import os
 import shutil
 import signal
+import socket
 import subprocess
 import tempfile
 import threading
@@ -22,7 +23,7 @@ from tests.documents import blocks
 from tests.documents.terminal import Terminal
 from tests.support import launch
 from tests.support.secretfiles import secret_file
-from tools.processes import ROOT, LocalCluster, wait_until
+from tools.processes import HOST, ROOT, LocalCluster, wait_until
 
 PAGE = blocks.read("raftnet/docs/queues/other-languages.md")
 FILES = {blocks.file_name(block): block.text for block in PAGE if blocks.file_name(block)}
@@ -289,6 +290,20 @@ class Recipes(unittest.TestCase):
         self.assertRegex(consumer.wait_for("lost")[0], "^status 410")
         self.queue.enqueue("next")
         self.assertEqual(consumer.wait_for("done")[0]["text"], "next")
+
+    def test_the_watch_starts_again_after_missed_changes(self):
+        """A real stream has `gone` only if the web process falls far behind, so this one is fake."""
+        listing = [{"type": "put", "key": "a", "value": "1"}, {"type": "synced"}]
+        relisting = [{"type": "put", "key": "b", "value": "2"}, {"type": "synced"}]
+        server = self.enterContext(socket.create_server((HOST, 0)))
+        server.settimeout(WAIT_S)
+        watcher = self.probe("follow", "", RAFTNET_WEB=f"http://{HOST}:{server.getsockname()[1]}")
+        for events in ([*listing, {"type": "gone"}, *relisting], relisting):
+            stream = "".join(f"data: {json.dumps(event)}\n\n" for event in events)
+            while not (connection := self.enterContext(server.accept()[0])).recv(4096):
+                pass  # fetch may open a connection that it does not use
+            connection.sendall(f"HTTP/1.1 200 OK\r\n\r\n{stream}".encode())
+        self.assertEqual(watcher.wait_for("copy", 2), [{"a": "1"}, {"b": "2"}])
 
     def test_a_failed_job_waits_for_the_backoff(self):
         failing, _ = self.queue.enqueue_batch(["failing", "next"])
