@@ -21,9 +21,11 @@ from pathlib import Path
 from raftnet import Client, LockError
 from tests.documents import blocks
 from tests.documents.terminal import Terminal
-from tests.support import launch
+from tests.support import forks, launch
 from tests.support.secretfiles import secret_file
 from tools.processes import HOST, ROOT, LocalCluster, wait_until
+
+setUpModule = forks.instead_of_starts
 
 PAGE = blocks.read("raftnet/docs/queues/other-languages.md")
 FILES = {blocks.file_name(block): block.text for block in PAGE if blocks.file_name(block)}
@@ -155,15 +157,13 @@ class Recipes(unittest.TestCase):
         keys = {key.decode(): value.decode() for key, _, value in self.client.kv_list(prefix)}
         watcher.wait_until(lambda: watcher.events("copy")[-1:] == [keys], f"the copy {keys}")
 
-    def assert_all_were_processed(self, producer, consumers):
+    def assert_all_were_processed(self, producer, consumer):
         """End these programs. Each confirmed message was stored once, and its job was done."""
         producer.finish()
         wait_until(lambda: self.counts() == (0, 0, 0), WAIT_S, "the queue is empty")
-        done = set()
-        for consumer in consumers:
-            consumer.signal(signal.SIGTERM)
-            consumer.finish()
-            done |= {(message["id"], message["text"]) for message in consumer.events("done")}
+        consumer.signal(signal.SIGTERM)
+        consumer.finish()
+        done = {(message["id"], message["text"]) for message in consumer.events("done")}
         self.assertEqual(done, {tuple(pair) for pair in producer.events("confirmed")})
 
     def take_turns_in_python(self, name, folder):
@@ -197,14 +197,14 @@ class Recipes(unittest.TestCase):
         holder.wait_for("number")
         slow = self.start_slow_job()
         _, (first_lease,) = self.queue.leases()
-        consumers = [self.start("consumer.mjs") for _ in range(2)]
+        consumer = self.start("consumer.mjs")
         producer = self.probe("produce", "mail")
         for name in ("kept", "changed", "deleted", "deleted in the outage"):
             self.client.kv_put(f"mail flags/{name}", "old")
         self.client.kv_put("mail flags/large", "é\u2028\n" * 50_000)
         watcher = self.probe("follow", "mail flags/")
         inside = str(self.folder / "inside")
-        lockers = [self.probe("takeTurns", "mail/turns", inside) for _ in range(2)]
+        locker = self.probe("takeTurns", "mail/turns", inside)
         python_numbers, finish_python = self.take_turns_in_python("mail/turns", inside)
 
         def wait_for_progress():
@@ -212,8 +212,7 @@ class Recipes(unittest.TestCase):
             self.wait_for_copy(watcher, "mail flags/")
 
         wait_for_progress()
-        for locker in lockers:
-            locker.wait_for("number", 3)
+        locker.wait_for("number", 6)
         self.cluster.leader().kill()
         self.client.kv_delete("mail flags/deleted")
         wait_for_progress()
@@ -224,17 +223,16 @@ class Recipes(unittest.TestCase):
         self.client.kv_put("mail flags/changed", "new")
         self.web.start()
         wait_for_progress()
+        producer.finish()
         self.assertEqual([copy for copy in watcher.events("copy") if len(copy) < 3], [])
 
         turn_count = len(python_numbers)
-        for locker in lockers:
-            locker.wait_for_more("number")
-            locker.finish()
+        locker.wait_for_more("number", 2)
+        locker.finish()
         wait_until(lambda: len(python_numbers) > turn_count, WAIT_S, "a turn of Python")
         finish_python()
-        numbers = [*python_numbers, *lockers[0].events("number"), *lockers[1].events("number")]
+        numbers = [*python_numbers, *locker.events("number")]
         self.assertEqual(len(numbers), len(set(numbers)))
-        producer.finish()
 
         # The slow job and the long lock outlast their first 30 s.
         expiry_ms = first_lease.taken_ms + LEASE_MS
@@ -248,7 +246,7 @@ class Recipes(unittest.TestCase):
         slow.signal(signal.SIGTERM)
         slow.finish()
         self.assertEqual([message["text"] for message in slow.events("done")], ["slow"])
-        self.assert_all_were_processed(producer, consumers)
+        self.assert_all_were_processed(producer, consumer)
 
     def test_a_silent_web_process(self):
         holder = self.probe("hold", "mail/silent")
@@ -275,7 +273,7 @@ class Recipes(unittest.TestCase):
             self.assertIsNotNone(self.client.kv_get("mail/silent"))
         self.wait_for_copy(watcher, "mail silent/")
         producer.wait_for_more("confirmed", 3)
-        self.assert_all_were_processed(producer, [consumer])
+        self.assert_all_were_processed(producer, consumer)
 
     def test_a_refused_renewal_stops_the_work(self):
         consumer = self.start_slow_job()
@@ -292,7 +290,7 @@ class Recipes(unittest.TestCase):
         self.assertEqual(consumer.wait_for("done")[0]["text"], "next")
 
     def test_the_watch_starts_again_after_missed_changes(self):
-        """A real stream has `gone` only if the web process falls far behind, so this one is fake."""
+        """The stream is fake, because a real one has `gone` only after falling far behind."""
         listing = [{"type": "put", "key": "a", "value": "1"}, {"type": "synced"}]
         relisting = [{"type": "put", "key": "b", "value": "2"}, {"type": "synced"}]
         server = self.enterContext(socket.create_server((HOST, 0)))
@@ -344,18 +342,10 @@ class Recipes(unittest.TestCase):
         outcomes = [(["mail to ada"], (0, 0, 0)), ([], (1, 0, 0))]  # if its wait had just ended
         self.assertIn((mailer.lines, self.counts()), outcomes)
 
-    def test_a_refusal_ends_each_program(self):
-        outsider = self.client.create_token("outsider", prefix="other")
-        for words in (
-            ["consumer.mjs"],
-            ["probes.mjs", "produce", "mail"],
-            ["probes.mjs", "follow", "mail/"],
-            ["probes.mjs", "hold", "mail/lock"],
-        ):
-            with self.subTest(words):
-                program = self.start(*words, RAFTNET_URL=outsider)
-                program.wait_for_warning("status 403")
-                program.finish(status=1)
+    def test_each_recipe_throws_a_refusal_at_once(self):
+        program = self.probe("tryEach", "outside/")
+        program.finish()
+        self.assertEqual((program.events("status"), program.errors), ([403] * 4, ""))
 
     def test_the_shell_command_gets_each_message_as_data(self):
         texts = ["$(touch run) `touch run`; touch run", "'\"; touch run; \"'", "-n", "a  *\nb"]

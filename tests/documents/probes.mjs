@@ -6,6 +6,7 @@ import {mkdirSync, rmdirSync} from "node:fs";
 import {text} from "node:stream/consumers";
 import {setTimeout as sleep} from "node:timers/promises";
 import {aborted} from "node:util";
+import {consume} from "./consume.mjs";
 import {withLock} from "./lock.mjs";
 import {send} from "./send.mjs";
 import {watch} from "./watch.mjs";
@@ -50,17 +51,21 @@ const programs = {
   },
 
   // The folder exists while somebody is inside the lock, so a second holder cannot create it.
-  takeTurns: (name, folder) =>
-    repeat(
-      () =>
-        withLock(name, async (_lost, number) => {
-          mkdirSync(folder);
-          report("number", number);
-          await sleep(100);
-          rmdirSync(folder);
-        }),
-      300,
-    ),
+  takeTurns(name, folder) {
+    async function work(_lost, number) {
+      mkdirSync(folder);
+      report("number", number);
+      await sleep(100);
+      rmdirSync(folder);
+    }
+    return repeat(() => Promise.all([withLock(name, work), withLock(name, work)]), 300);
+  },
+
+  async tryEach(name) {
+    const never = new AbortController().signal;
+    const calls = [send(name, ""), consume(name, job, never), watch(name).next(), withLock(name)];
+    for (const {reason} of await Promise.allSettled(calls)) report("status", reason.status);
+  },
 
   hold: name =>
     withLock(name, async (lost, number) => {
@@ -73,7 +78,7 @@ if (import.meta.main) {
   const [name, ...values] = process.argv.slice(2);
   await programs[name](...values);
 } else {
-  // These listeners leave no trace: without others, the signal is raised again and ends the process.
+  // If mailer.mjs has no listener for a signal, the signal must still end the process.
   for (const signal of ["SIGTERM", "SIGINT"]) {
     process.prependOnceListener(signal, () => {
       report("signal");
