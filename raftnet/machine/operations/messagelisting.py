@@ -18,7 +18,7 @@ too.
 
 from collections.abc import Iterable, Iterator
 from heapq import merge
-from itertools import chain, islice, repeat
+from itertools import accumulate, chain, islice, pairwise, repeat
 from typing import TYPE_CHECKING
 
 from raftnet.machine.contents import plainbyid
@@ -36,7 +36,7 @@ from raftnet.machine.operations.handlers import (
     Result,
     handles,
 )
-from raftnet.machine.paging.page import Body, PagedBody
+from raftnet.machine.paging.page import Body, PagedBody, read_first
 from raftnet.wire import commands, listings
 from raftnet.wire.listings import DELAYED, START, Counts, Position, Query, State, Waiter
 from raftnet.wire.operations import Operation
@@ -305,25 +305,25 @@ def _plain_rows(
 ) -> list[bytes]:
     """Return the rows of all candidates, faster than `_encode_row` does. Return [] unless all are
     plain, and certainly fit into the page without a cut."""
-    stored = [found[3] for found in candidates]
-    if not stored or not {bytes, PagedBody}.issuperset(map(type, stored)):
+    if not candidates:
         return []
-    sizes = list(map(len, stored))  # type: ignore[arg-type]
-    total_size = sum(sizes)
-    if (
-        max(sizes) > query.body_bytes_max
-        or total_size + len(sizes) * listings.PLAIN_ROW_BYTES > room
-        or len(sizes) + total_size // _BYTES_PER_WORK > work_max
-    ):
+    _, ids, priorities, stored, _ = zip(*candidates, strict=True)
+    if not {bytes, PagedBody}.issuperset(map(type, stored)):
         return []
-    _, ids, priorities, bodies, _ = zip(*candidates, strict=True)
+    # Within this size, the bodies cannot exceed the limit on work either.
+    size_max = min(room, (work_max - len(stored)) * _BYTES_PER_WORK)
+    if len(stored[0]) > min(query.body_bytes_max, size_max // len(stored)):
+        return []  # the others are probably too large too, so do not read them in vain
+    sizes, pieces = read_first(list(stored), size_max, listings.PLAIN_ROW_BYTES)
+    if len(sizes) < len(stored) or max(sizes) > query.body_bytes_max:
+        return []
+    data = b"".join(pieces)
+    bodies = [data[start:end] for start, end in pairwise(accumulate(sizes, initial=0))]
     if any(priorities):
         sent_times = map(queue.sent_ms, ids, priorities)
     else:
         sent_times = map(Finder().time_of, repeat(queue.sent), ids)
-    return listings.encode_plain_rows(
-        zip(ids, priorities, sent_times, map(bytes, bodies), strict=True)
-    )
+    return listings.encode_plain_rows(zip(ids, priorities, sent_times, bodies, strict=True))
 
 
 # --- one message
