@@ -75,10 +75,16 @@ class ExportTest(ExportCase):
         self.assertEqual((status, "check the names" in err), (3, True))
 
     def test_only_the_keys_of_jobs_are_omitted(self):
-        users = [("users/events/12", 60), ("users/jobs/1", 0), ("q/steps/7", 0)]
+        users = [
+            ("users/events/12", 60),
+            ("users/jobs/0", 0),
+            ("users/jobs/1", 0),
+            ("q/steps/7", 0),
+        ]
         jobs = [("q/stopped/9", 60), ("emptied/progress/2", 60)]
         self.client.execute([{"put": k, "value": "pending", "ttl": s} for k, s in users + jobs])
         self.client.kv["q/steps/7"] = "written before the queue was in use"
+        self.client.kv["users/jobs/0"] = "done"
         self.queue.submit("pending")
         finished = self.client.queue("emptied")
         finished.submit("done")
@@ -104,6 +110,27 @@ class ExportTest(ExportCase):
         status, _, err = self.run_words("export")
         self.assertEqual((status, err.count("\n")), (0, 1))
         self.assertRegex(err, "queue q changed .* pause it")
+
+    def test_a_change_is_reported_even_if_the_number_of_messages_is_right(self):
+        self.queue.enqueue_batch([*"abcde"])
+        self.between_pages(lambda query: query.after.place == 2 and self.queue.enqueue("f"))
+        self.assertIn("queue q changed", self.run_words("export")[2])
+
+    def test_one_option_among_plain_messages_is_kept(self):
+        options = {"priority": 1}, {"ttl_s": 99}, {"keep_s": 99}, {"group": "g"}
+        for number, option in enumerate(options):
+            self.client.queue(f"q{number}").enqueue("plain")
+            self.client.queue(f"q{number}").enqueue("other", **option)
+        found = [list(each)[-1] for each in self.exported() if each["text"] == "other"]
+        self.assertEqual(found, ["priority", "ttl", "keep", "group"])
+
+    def test_the_exit_status_says_that_a_message_was_left_out(self):
+        self.queue.enqueue(json={"task": "child", "parent": "q/steps/9/1.0"})
+        self.queue.enqueue("plain")
+        status, out, err = self.run_words("export")
+        self.assertEqual((status, "child" in out, "plain" in out), (1, False, True))
+        self.assertTrue(out.endswith('{"type":"end"}\n'))
+        self.assertRegex(err, "message 1 of q is the child .*\n.*left out 1 message .* backup")
 
     def test_ending_leases_and_delays_neither_lose_nor_repeat_a_message(self):
         self.queue.enqueue_batch([*"abcd"])
