@@ -12,6 +12,7 @@ from raftnet.cli.commands import Commands, Section, argument
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
 from raftnet.cli.exports.exporting import Export
 from raftnet.cli.exports.importing import Import
+from raftnet.cli.exports.keyitems import item_reader
 from raftnet.cli.exports.parsing import read_records
 from raftnet.cli.lines import lineinput
 from raftnet.cli.output import Output
@@ -59,9 +60,9 @@ _NOUNS = {
 )
 def export(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Write the export to stdout, and a summary to stderr."""
-    run = Export(client, output, arguments.queues, arguments.keys)
-    output.count("records exported", run.counts.total)
-    with _without_resume_token(client):
+    with item_reader(client) as read_items:
+        run = Export(client, read_items, output, arguments.queues, arguments.keys)
+        output.count("records exported", run.counts.total)
         run.run()
     summary = f"exported {_summary(run.counts)}"
     if run.reserved_keys:
@@ -112,9 +113,10 @@ def export(client: Client, arguments: argparse.Namespace, output: Output) -> int
 )
 def import_file(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Import a file, and print what was added."""
-    with _opened(arguments.file) as descriptor:
+    with _opened(arguments.file) as descriptor, item_reader(client) as read_items:
         _check_whole_file(descriptor, arguments.encoding, output)
-        run = Import(client, output, arguments.overwrite, arguments.again)
+        client.rights()  # this connects, and so tells the client which shard has which key
+        run = Import(client, read_items, output, arguments.overwrite, arguments.again)
         output.count("records imported", lambda: run.counts.total() + run.skipped)
         try:
             with _without_resume_token(client):
@@ -181,7 +183,7 @@ def _check_whole_file(descriptor: int, encoding: str, output: Output) -> None:
 
 @contextlib.contextmanager
 def _without_resume_token(client: Client) -> Iterator[None]:
-    """These commands are repeated, not resumed. So drop the id of the last request, with which an
+    """An import is repeated, not resumed. So drop the id of the last request, with which an
     error would advise --resume."""
     try:
         yield

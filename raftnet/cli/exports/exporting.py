@@ -32,19 +32,24 @@ class Export:
     """Writes the `queues`, and the keys with the `prefix`. If both are None, it writes all data."""
 
     def __init__(
-        self, client: Client, output: Output, queues: list[str] | None, prefix: str | None
+        self,
+        client: Client,
+        read_items: keyitems.ReadItems,
+        output: Output,
+        queues: list[str] | None,
+        prefix: str | None,
     ) -> None:
         self.counts = Counter[str]()  # of the written records, by their kind
         self.left_out = 0  # messages
         self.reserved_keys = 0  # omitted
         self._client = client
+        self._read_items = read_items
         self._output = output
         self._takes_all = queues is None and prefix is None
         self._queues = list(dict.fromkeys(map(to_bytes, queues or ())))
         self._prefix = b"" if self._takes_all else None if prefix is None else to_bytes(prefix)
         self._lines = Lines(ascii_only=output.stdout.isatty())
         self._job_state = JobState(client)
-        self._grant = client.rights()
 
     def run(self) -> None:
         """Write the whole export. After an error, it lacks its last line."""
@@ -80,8 +85,8 @@ class Export:
     def _write_keys(self) -> None:
         for batch in keyitems.batches(self._client, self._listed_keys(), lambda row: row):
             names = [name for name, _ in batch]
-            items = keyitems.read_items(self._client, names, self._grant.role)
-            now_ms = self._cluster_time_ms(names[0])
+            items = list(self._read_items(names))
+            now_ms = self._cluster_time_ms(names[0])  # a batch has the keys of one shard
             lines = []
             for name, item in zip(names, items, strict=True):
                 if item is None or 0 < item.expires_ms <= now_ms:  # it is gone by now
@@ -115,11 +120,12 @@ class Export:
         """Return each queue to export, and the origins of its wanted dead letters (None: all)."""
         if self._takes_all:
             return ((queue, None) for queue in self._all_queues() if not is_celery_internal(queue))
+        token_prefix = self._client.rights().prefix
         selected: dict[bytes, frozenset[bytes] | None] = dict.fromkeys(self._queues)
         for queue in self._queues:
             configured = self._client.queue(as_text(queue)).describe().settings[Setting.DEAD_LETTER]
             for dead in (configured, default_dead_letter(queue)):  # the setting may have changed
-                if dead and dead.startswith(self._grant.prefix):
+                if dead and dead.startswith(token_prefix):
                     selected.setdefault(dead, frozenset(self._queues))
         return selected.items()
 

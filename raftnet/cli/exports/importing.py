@@ -44,16 +44,23 @@ _SCHEDULE_FIELDS = Schedule._fields.index("message") + 1  # the later ones are a
 class Import:
     """`again` is the user's name for another import of the same file, or ""."""
 
-    def __init__(self, client: Client, output: Output, overwrite: bool, again: str) -> None:
+    def __init__(
+        self,
+        client: Client,
+        read_items: keyitems.ReadItems,
+        output: Output,
+        overwrite: bool,
+        again: str,
+    ) -> None:
         self.counts = Counter[str]()  # of the written records, by their kind
         self.skipped = 0  # messages that an earlier run has imported
         self.kept = 0
         self.refused = 0  # subscriptions
         self._client = client
+        self._read_items = read_items
         self._output = output
         self._overwrite = overwrite
         self._again = again
-        self._role = client.rights().role
         self._source = ""
         self._queues: dict[bytes, QueueImport] = {}
         # The batch. Each record follows the number of its line.
@@ -148,7 +155,7 @@ class Import:
             return
 
     def _absent_among(self, keys: list[Key]) -> list[Key]:
-        items = keyitems.read_items(self._client, [key.name for key in keys], self._role)
+        items = self._read_items(key.name for key in keys)
         absent = []
         for key, item in zip(keys, items, strict=True):
             if item is None:

@@ -1,16 +1,45 @@
-"""Reads many keys with their expiry times, which a listing of keys does not have."""
+"""Handles many keys at once: reads them with their expiry times, and splits them into batches."""
 
+import asyncio
+import contextlib
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
+from itertools import batched
 
+from raftnet.client.aio.client import AsyncClient
 from raftnet.client.client import Client
 from raftnet.client.values.messages import KeyItem
-from raftnet.errors import RefusedError
 from raftnet.limits import MIB, MachineConfig
-from raftnet.wire.auth import Role
 
 _KEYS_MAX = MachineConfig().execute_operations_max
 _KEY_BYTES = 300  # what a key adds to a request, apart from its value
+_READS_IN_FLIGHT = 50  # each reply may have 1 MiB
+
+# Yields the item of each named key, or None if the key is absent.
+type ReadItems = Callable[[Iterable[bytes]], Iterator[KeyItem | None]]
+
+
+@contextlib.contextmanager
+def item_reader(client: Client) -> Iterator[ReadItems]:
+    """Yield a function that reads keys from the client's cluster.
+
+    A listing of keys lacks their expiry times, and a transaction would need the role `write`. So
+    each key is read by itself, through an asyncio client, which keeps many reads in flight.
+    """
+    with asyncio.Runner() as runner:
+        reader = AsyncClient(client.endpoint, client.longest_s)
+
+        async def read_together(names: Iterable[bytes]) -> list[KeyItem | None]:
+            return await asyncio.gather(*map(reader.kv_get, names))
+
+        def read_items(names: Iterable[bytes]) -> Iterator[KeyItem | None]:
+            for batch in batched(names, _READS_IN_FLIGHT):
+                yield from runner.run(read_together(batch))
+
+        try:
+            yield read_items
+        finally:
+            runner.run(reader.close())
 
 
 def batches[Item](
@@ -29,13 +58,3 @@ def batches[Item](
         by_shard[shard].append(item)
         sizes[shard] += size
     yield from by_shard.values()
-
-
-def read_items(client: Client, names: list[bytes], role: Role) -> list[KeyItem | None]:
-    """Read one batch of keys. `role` is that of the client's token."""
-    if role != Role.READ:  # that role cannot send a transaction
-        try:
-            return client.execute([{"get": name} for name in names])
-        except RefusedError:
-            pass  # the values have grown, the keys have moved apart, or the nodes' memory is full
-    return [client.kv_get(name) for name in names]

@@ -4,6 +4,7 @@ import io
 import json
 import unittest
 from datetime import date
+from functools import partial
 from unittest import mock
 
 from raftnet.cli.exports.exporting import Export
@@ -11,25 +12,21 @@ from raftnet.cli.exports.importing import Import
 from raftnet.cli.exports.parsing import read_records
 from raftnet.cli.output import Output
 from raftnet.tasks import App, gather, receive, sleep, step
-from raftnet.wire.auth import Grant, Role
 from raftnet.wire.reservedkeys import HELD, JobKeys
-
-ROOT = Grant(Role.ROOT, 0, b"")  # app.testing() has no tokens
 
 
 def export(client):
     """Return the export, and the lines on stderr."""
     output = Output(io.BytesIO(), io.StringIO())
-    client.rights = lambda: ROOT
     with mock.patch.object(Export, "_source", lambda _: "memory"):
-        Export(client, output, None, None).run()
+        Export(client, partial(map, client.kv_get), output, None, None).run()
     return output.stdout.getvalue(), output.stderr.getvalue().splitlines()
 
 
 def load(client, data):
     output = Output(io.BytesIO(), io.StringIO())
-    client.rights = lambda: ROOT
-    Import(client, output, overwrite=False, again="").run(read_records([data], "utf-8"))
+    run = Import(client, partial(map, client.kv_get), output, overwrite=False, again="")
+    run.run(read_records([data], "utf-8"))
 
 
 class JobsTest(unittest.TestCase):
