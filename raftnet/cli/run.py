@@ -21,6 +21,7 @@ from raftnet.client.core.endpoint import SERVERS_DEFAULT
 from raftnet.client.core.unreachable import CHECK_ADDRESSES, START_CLUSTER
 from raftnet.errors import (ErrorCode, FrameError, MalformedError, NoAnswerError, RaftnetError,
                             RefusedError)
+from raftnet.wire.auth import HAS_ROLE_SEND
 from raftnet.wire.commands import Status
 from raftnet.wire.text.describevalues import describe_name
 
@@ -130,7 +131,7 @@ def _forbidden_text(client: Client, command: str, error: RefusedError) -> str:
     text = str(error)
     if f"`{command}`" not in text:
         text = text.replace("FORBIDDEN: ", f"FORBIDDEN: cannot run `{command}`: ", 1)
-    if error.status != Status.FORBIDDEN or OUTSIDE_PREFIX in text:
+    if error.status != Status.FORBIDDEN or OUTSIDE_PREFIX in text or HAS_ROLE_SEND in text:
         return text
     role, _, prefix = client.rights()       # the status alone names neither
     return (f"{text} (this token has the role {role.name.lower()}"

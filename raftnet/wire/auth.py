@@ -18,17 +18,29 @@ EXPIRED_HERE = "has expired by this node's clock"
 # Part of the text of the UNAUTHENTICATED error with which a lone node that has never stored
 # anything refuses a token. The client may have other addresses, at which the token is known.
 EMPTY_NODE = "whose only node is empty"
+# Part of the text of every FORBIDDEN error that is due to the role SEND.
+HAS_ROLE_SEND = "has the role send"
 
 _REPLY = struct.Struct(">BQ")  # role, expires_ms
 
 
 class Role(IntEnum):
-    """The rights of a token. Each role includes the lower ones."""
+    """The rights of a token. Each role includes the lower ones, except that READ cannot send."""
 
+    # Only enqueues, and reads the results of jobs. It has the lowest number, so that a check such
+    # as `role >= Role.READ` refuses it.
+    SEND = 0
     READ = 1
     WRITE = 2
     ADMIN = 3
     ROOT = 4  # the holders of the secret file: the nodes and the cluster's owner
+
+
+def role_to_advise(role: Role, required: Role) -> Role:
+    """Return the role that a token with `role` should be replaced with, if it lacks `required`."""
+    if role == Role.SEND:
+        return max(required, Role.WRITE)  # with READ, its program could no longer enqueue
+    return required
 
 
 class Grant(NamedTuple):
@@ -62,7 +74,7 @@ def encode_auth_reply(grant: Grant) -> bytes:
 def decode_auth_reply(body: bytes) -> Grant:
     """Return the grant in the body of AUTH_REPLY. Raises MalformedError."""
     role, expires_ms = unpack_head(_REPLY, body, "AUTH_REPLY")
-    if not Role.READ <= role <= Role.ROOT:
+    if role > Role.ROOT:
         raise MalformedError(f"AUTH_REPLY: role {role} is unknown")
     prefix, end = fields.take_text(body, _REPLY.size)
     check_end(end, body, "AUTH_REPLY")

@@ -91,6 +91,14 @@ def job_key(queue: bytes, message_id: int) -> bytes:
     return b"%b%b%d" % (queue, RESULT_FOLDER, message_id)
 
 
+def queue_of_job_key(key: bytes) -> bytes:
+    """Return the queue in a key that `job_key` could have returned, and b"" for any other key."""
+    queue, _, message_id = key.rpartition(RESULT_FOLDER)
+    if message_id.isdigit():
+        return queue
+    return b""
+
+
 def encode_job_value(state: bytes, text: bytes) -> bytes:
     """Return the value of a job's key. `text` is the result, or the reason for a failure."""
     if text:

@@ -13,15 +13,18 @@ three. A decoder gets the command without its length, so the arguments start at 
 
 import re
 import struct
+from functools import partial
 from typing import NamedTuple
 
 from raftnet.errors import MalformedError
 from raftnet.wire import fields, pages
 from raftnet.wire.auth import Role
-from raftnet.wire.operations import Operation
+from raftnet.wire.operations import SEND_ROLE_SINCE, STATE_VERSION, Operation
 
 TOKENS_MAX = 10_000
 SERIAL_MAX = 0xFFFF_FFFF
+# The rule that the role SEND breaks in a state version before SEND_ROLE_SINCE.
+RULE_BEFORE_SEND = "a token's role is read, write or admin"
 _NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
 _PUT = struct.Struct(">BQI")  # role, expiry, the random half of the ID
 _ROW = struct.Struct(">BQQ")  # role, expiry, ID
@@ -44,14 +47,16 @@ def serial_of(token_id: int) -> int:
     return token_id >> 32
 
 
-def why_invalid(name: str, role: int, prefix: bytes) -> str:
+def why_invalid(name: str, role: int, prefix: bytes, state_version: int = STATE_VERSION) -> str:
     """Return the rule that a token with these properties would break, or "" if there is none."""
     if not _NAME.fullmatch(name):
         return "a token's name has 1 to 63 of a-z, 0-9, _ and -, and starts with a letter or digit"
     if name == "root":
         return "the name root is reserved for the secret file"
-    if not Role.READ <= role <= Role.ADMIN:
-        return "a token's role is read, write or admin"
+    if state_version < SEND_ROLE_SINCE and not Role.READ <= role <= Role.ADMIN:
+        return RULE_BEFORE_SEND
+    if not Role.SEND <= role <= Role.ADMIN:
+        return "a token's role is send, read, write or admin"
     if role == Role.ADMIN and prefix:
         return "an admin token has no prefix"
     return ""
@@ -131,12 +136,12 @@ def encode_row(row: TokenRow) -> bytes:
     )
 
 
-def take_row(data: bytes, offset: int) -> tuple[TokenRow, int]:
+def take_row(data: bytes, offset: int, state_version: int = STATE_VERSION) -> tuple[TokenRow, int]:
     """Return the row at `offset`, and the offset after it."""
     name, offset = _take_name(data, offset)
     prefix, offset = fields.take_text(data, offset)
     (role, expires_ms, token_id), offset = fields.take(_ROW, data, offset)
-    broken_rule = why_invalid(name, role, prefix)
+    broken_rule = why_invalid(name, role, prefix, state_version)
     if broken_rule:
         raise MalformedError(broken_rule)
     return TokenRow(name, token_id, Role(role), prefix, expires_ms), offset
@@ -161,7 +166,9 @@ def encode_token_copy(serial: int, revoked: list[int], rows: list[TokenRow]) -> 
     )
 
 
-def decode_token_copy(command: bytes) -> tuple[int, list[int], list[TokenRow]]:
+def decode_token_copy(
+    command: bytes, state_version: int = STATE_VERSION
+) -> tuple[int, list[int], list[TokenRow]]:
     """Decode a TOKEN_COPY, which gives a shard the changes in another shard's table of tokens.
 
     Return the highest serial that the copy covers, the IDs of revoked tokens, and the new rows.
@@ -169,7 +176,7 @@ def decode_token_copy(command: bytes) -> tuple[int, list[int], list[TokenRow]]:
     (serial,), offset = fields.take(_U32, command, 1)
     packed_ids, offset = fields.take_counted(command, offset)
     # The rows have the layout of a listing, whose flag for further rows must be off.
-    more, rows = decode_tokens_result(command[offset:])
+    more, rows = pages.decode_page(command[offset:], partial(take_row, state_version=state_version))
     if len(packed_ids) % _U64.size or more:
         raise MalformedError("TOKEN_COPY: the IDs or the rows are cut short")
     revoked = [token_id for (token_id,) in _U64.iter_unpack(packed_ids)]

@@ -31,7 +31,7 @@ class ReferenceTokens(ReferenceRequest):
     def prepare_token_put(self, command: bytes) -> Prepared:
         """Prepare a TOKEN_PUT."""
         name, role, prefix, expires_ms, random = tokens.decode_token_put(command)
-        if rule := tokens.why_invalid(name, role, prefix):
+        if rule := tokens.why_invalid(name, role, prefix, self.state_version):
             return int(Status.LIMIT), rule.encode()
 
         def put() -> Result:

@@ -94,10 +94,11 @@ COMMANDS.add(
     argument(
         "--role",
         metavar="ROLE",
-        choices=("read", "write", "admin"),
+        choices=("send", "read", "write", "admin"),
         default="write",
-        help="read, write or admin; write can also change queues and keys; admin can also "
-        "change the membership, take backups, and list and revoke tokens (default: write)",
+        help="send, read, write or admin; send can only enqueue and read the results of jobs; "
+        "write can read and change queues and keys; admin can also change the membership, take "
+        "backups, and list and revoke tokens (default: write)",
     ),
     argument(
         "--prefix",
@@ -116,6 +117,7 @@ COMMANDS.add(
     resume_option(),
     examples=(
         "token create shop --prefix shop. --secret cluster.secret",
+        "token create storefront --role send --prefix shop. --secret cluster.secret",
         "token create audit --role read --secret cluster.secret",
     ),
 )

@@ -44,7 +44,8 @@ class Job(JobBase):
         `reason`: the reason for the job's most recent failure, or "" if it has not failed.
         `value`: the latest value that the job's code has passed to `report()`, or None.
 
-        They are 0, "" and None if the cluster does not answer within a second.
+        They are 0, "" and None if the cluster does not answer within a second, or if the token has
+        the role send.
         """
         return self._client._perform(self._progress_with_value())
 

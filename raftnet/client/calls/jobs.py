@@ -10,7 +10,7 @@ import math
 from collections.abc import Callable
 from typing import Any, NamedTuple, NoReturn, Self
 
-from raftnet.client.calls import cancelling, enqueues, keys, messages, workflows
+from raftnet.client.calls import cancelling, enqueues, keys, messages, sendrole, workflows
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Command, Question, Steps
 from raftnet.client.core.clocks import clock
@@ -35,6 +35,7 @@ from raftnet.errors import (
     RefusedError,
 )
 from raftnet.wire import jobs, listings
+from raftnet.wire.auth import Role
 from raftnet.wire.frames import Kind
 from raftnet.wire.reservedkeys import JobKeys
 from raftnet.wire.watches import WatchWhat, decode_watch_event, encode_watch
@@ -69,6 +70,11 @@ def deadline_after(timeout_s: Time | None) -> float:
     if timeout_s is None or timeout_s == math.inf:
         return math.inf
     return clock() + milliseconds(timeout_s, "timeout_s") / 1000
+
+
+def can_only_send(client: Any) -> bool:
+    """Return whether the client's token has the role send. This is false until it has connected."""
+    return client._nodes.grant.role == Role.SEND
 
 
 def job_error(
@@ -166,8 +172,10 @@ class JobBase:
         """Return why the job is still pending: its attempt, its last failure, and a line of text.
 
         These come from the job's message. The result is empty if the message is gone, or cannot be
-        read within _PROGRESS_S.
+        read within _PROGRESS_S or with the client's token.
         """
+        if can_only_send(self._client):
+            return JobProgress()
         deadline = clock() + _PROGRESS_S
         query = listings.Query(self._queue_bytes, messages.STATES["all"], self.id, body_bytes_max=0)
         try:
@@ -196,6 +204,8 @@ class JobBase:
         """Return the job's progress, with the value that it has last reported, if there is one."""
         deadline = clock() + _PROGRESS_S
         progress = yield from self._progress()
+        if can_only_send(self._client):
+            return progress
         # The key may be unreadable, or hold a value that raftnet has not written.
         with contextlib.suppress(RaftnetError, LookupError, TypeError):
             item = yield from self._get_before(JobKeys(self._queue, self.id).progress, deadline)
@@ -223,9 +233,8 @@ class JobBase:
         a random text. If the job has no inbox key yet, `nonce` becomes the new inbox's unique id.
         """
         data = event_data(value)
-        return workflows.send_event(
-            self._client._caller, JobKeys(self._queue, self.id), name, data, nonce
-        )
+        job = JobKeys(self._queue, self.id)
+        return _send_event(self._client._caller, job, name, data, nonce)
 
     def _cancel(self, running: bool) -> Steps[bool]:
         """Cancel the job, and return whether that has succeeded. With `running`, a job that has
@@ -237,6 +246,13 @@ class JobBase:
             outcomes = yield from messages.cancel(caller, self._queue_bytes, self.id)
         uncancelled_ids = outcomes.failed
         return not uncancelled_ids
+
+
+def _send_event(
+    caller: CallerState, job: JobKeys, name: str, data: bytes, nonce: str
+) -> Steps[bool]:
+    with sendrole.needs_write("an event"):
+        return (yield from workflows.send_event(caller, job, name, data, nonce))
 
 
 class _Seen(NamedTuple):

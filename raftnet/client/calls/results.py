@@ -1,7 +1,8 @@
 """The results of many jobs.
 
 Finished jobs are read from listings of their queue's job keys. Unlike a transaction, a listing
-writes nothing to the log, so it also works with a read-only token and while the memory is full.
+writes nothing to the log, so it also works with a read-only token and while the memory is full. A
+token with the role send may not list keys, so it reads each job's key separately.
 """
 
 from bisect import bisect_right
@@ -9,15 +10,15 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from raftnet.client.calls import keys
-from raftnet.client.calls.jobs import JobBase, deadline_after, job_error
+from raftnet.client.calls import keys, sendrole
+from raftnet.client.calls.jobs import JobBase, can_only_send, deadline_after, job_error
 from raftnet.client.calls.steps import Steps
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.arguments import check_callback, flag, several, wrong_type
 from raftnet.client.values.checks import check_ids
 from raftnet.client.values.results import JobOutcome, ParseFloat, read_result
 from raftnet.client.values.times import Time
-from raftnet.errors import JobError, MalformedError
+from raftnet.errors import JobError, MalformedError, RefusedError
 from raftnet.wire.jobs import RESULT_FOLDER, job_key
 
 JobName = tuple[bytes, int]  # a job's queue and id
@@ -70,7 +71,7 @@ def wait_for(
     The jobs are awaited in order, so that early results do not expire during the wait for late
     ones. After each wait, the next jobs are read together, because they may have ended meanwhile.
     """
-    ended = yield from _read_ended(jobs)
+    ended = yield from _read_ended(client, jobs)
     read_ahead = _READ_AHEAD_MIN
     is_late = clock() >= deadline
     found: list[bytes | JobError] = []
@@ -80,7 +81,7 @@ def wait_for(
             is_late = clock() >= deadline
             end = len(jobs) if is_late else position + read_ahead
             unread = [each for each in jobs[position:end] if each not in ended]
-            newly_ended = yield from _read_ended(unread)
+            newly_ended = yield from _read_ended(client, unread)
             ended |= newly_ended
             read_ahead = _READ_AHEAD_MIN + 2 * len(newly_ended)
 
@@ -94,7 +95,7 @@ def wait_for(
     return found
 
 
-def _read_ended(jobs: Iterable[JobName]) -> Steps[dict[JobName, JobOutcome]]:
+def _read_ended(client: Any, jobs: Iterable[JobName]) -> Steps[dict[JobName, JobOutcome]]:
     """Return the outcomes of the jobs that are not pending."""
     ids_by_queue = defaultdict[bytes, set[int]](set)
     for queue, id in jobs:
@@ -103,7 +104,7 @@ def _read_ended(jobs: Iterable[JobName]) -> Steps[dict[JobName, JobOutcome]]:
     ended = {}
     for queue, ids in ids_by_queue.items():
         ids_by_key = {job_key(queue, id): id for id in ids}
-        values = yield from _read_values(queue + RESULT_FOLDER, sorted(ids_by_key))
+        values = yield from _read_values(client, queue + RESULT_FOLDER, sorted(ids_by_key))
         for key, id in ids_by_key.items():
             outcome = JobOutcome.of(values[key])
             if outcome.state != "pending":
@@ -111,8 +112,24 @@ def _read_ended(jobs: Iterable[JobName]) -> Steps[dict[JobName, JobOutcome]]:
     return ended
 
 
-def _read_values(prefix: bytes, wanted: list[bytes]) -> Steps[dict[bytes, bytes]]:
-    """Return the value of each of these sorted job keys, or b"" if the key is absent.
+def _read_values(client: Any, prefix: bytes, wanted: list[bytes]) -> Steps[dict[bytes, bytes]]:
+    """Return the value of each of these sorted job keys, or b"" if the key is absent."""
+    if not can_only_send(client):
+        try:
+            return (yield from _list_values(prefix, wanted))
+        except RefusedError as error:
+            if not sendrole.is_due_to_role(error):  # the role was unknown before connecting
+                raise
+    values = dict.fromkeys(wanted, b"")
+    for key in wanted:
+        item = yield keys.get(key, local=None)
+        if item:
+            values[key] = item.value
+    return values
+
+
+def _list_values(prefix: bytes, wanted: list[bytes]) -> Steps[dict[bytes, bytes]]:
+    """Return the result of `_read_values`, from listings.
 
     Each page begins at the first key that is still unread, and may include the keys of other jobs.
     Pages grow as long as those cost less than a request for each wanted key would.

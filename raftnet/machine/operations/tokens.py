@@ -74,7 +74,7 @@ class TokenOperations:
     @handles(Operation.TOKEN_PUT)
     def _prepare_put(self, command: bytes) -> Prepared:
         name, role, prefix, expires_ms, random = tokens.decode_token_put(command)
-        broken_rule = tokens.why_invalid(name, role, prefix)
+        broken_rule = tokens.why_invalid(name, role, prefix, self._executor.state_version)
         if broken_rule:
             return LIMIT, broken_rule.encode()
         return OK, (self._put, name, (Role(role), prefix, expires_ms, random))
@@ -92,7 +92,7 @@ class TokenOperations:
 
     @handles(Operation.TOKEN_COPY)
     def _prepare_copy(self, command: bytes) -> Prepared:
-        serial, revoked, rows = tokens.decode_token_copy(command)
+        serial, revoked, rows = tokens.decode_token_copy(command, self._executor.state_version)
         return OK, (self._copy, serial, (set(revoked), rows))
 
     @handles(Operation.FORBIDDEN)

@@ -17,6 +17,7 @@ import heapq
 from itertools import islice
 
 from raftnet.errors import ErrorCode, MalformedError
+from raftnet.node.auth.audit import log_audited
 from raftnet.node.auth.prefixes import lease_finder
 from raftnet.node.auth.rights import PARTS_MAX, Rights, TooManyPartsError
 from raftnet.node.serving.gateway import Gateway
@@ -210,7 +211,14 @@ class ConnectionRights:
                 plural,
                 rights.name,
             )
+        if rights.has_audited:
+            log_audited(state.actions, f"the token {rights.name}", body)
         return body
+
+    def audit_root_request(self, body: bytes) -> None:
+        """Log the purges, deletions and changes of settings in a REQUEST of root."""
+        if len(body) <= self._state.config.wire.request_bytes_max:  # else the gateway refuses it
+            log_audited(self._state.actions, "a client with the role root", body)
 
     # --- tokens end
 

@@ -15,7 +15,7 @@ from collections.abc import Callable
 
 from raftnet.machine.contents.leases import Lease
 from raftnet.machine.machine import Machine
-from raftnet.wire import commands, queuecommands
+from raftnet.wire import commands, jobs, queuecommands
 from raftnet.wire.commands import Status
 from raftnet.wire.fields import (
     TEXT_BYTES_MAX,
@@ -34,6 +34,7 @@ FindLease = Callable[[int], Lease | bool | None]
 
 # Looking a member up in an enum class is slow.
 _NAME = Field.NAME
+_JOB_KEY = Field.JOB_KEY
 _NAME_OR_EMPTY = Field.NAME_OR_EMPTY
 _PREFIX = Field.PREFIX
 _RECEIPTS = Field.RECEIPTS
@@ -55,6 +56,12 @@ def narrowed(asked: bytes, prefix: bytes) -> bytes | None:
     if prefix.startswith(asked):
         return prefix
     return None
+
+
+def is_job_key_within(key: bytes, prefix: bytes) -> bool:
+    """Return whether the key is that of a job's result, in a queue inside the prefix."""
+    queue = jobs.queue_of_job_key(key)
+    return bool(queue) and queue.startswith(prefix)
 
 
 def confine(
@@ -100,6 +107,10 @@ def confine(
                 return None
             command = command[:offset] + encode_text(listed) + command[end:]
             offset += 1 + len(listed)  # a length byte, and the text
+        elif field is _JOB_KEY:
+            key, offset = take_name(command, offset)
+            if not is_job_key_within(key, prefix):
+                return None
         else:
             return None
     return command

@@ -7,18 +7,27 @@ A token has a role, and may have a *prefix*: it can then use only the queues and
 start with that prefix. A REQUEST is a frame with a fixed-size *head* and several commands. Each
 command is preceded by its length, and its first byte is its operation. A *list* is a transaction: a
 command that contains conditions and other commands.
+
+The role SEND has its own column in each rule. Of the keys, it may only read and watch the result of
+one job at a time. A listing could include other keys, and a condition would reveal their values.
 """
 
 import contextlib
 from functools import cache
 
 from raftnet.errors import MalformedError
-from raftnet.node.auth.prefixes import FindLease, confine, confine_condition, narrowed
-from raftnet.wire import commands, requests, transactions
-from raftnet.wire.auth import Grant, Role
+from raftnet.node.auth.prefixes import (
+    FindLease,
+    confine,
+    confine_condition,
+    is_job_key_within,
+    narrowed,
+)
+from raftnet.wire import commands, jobs, requests, transactions
+from raftnet.wire.auth import Grant, Role, role_to_advise
 from raftnet.wire.fields import encode_counted, take_text
 from raftnet.wire.frames import Kind
-from raftnet.wire.operations import LISTS, ROWS, Field, Operation, Rule, select
+from raftnet.wire.operations import AUDITED, LISTS, ROWS, Field, Operation, Rule, select
 from raftnet.wire.requests import (
     INTERNAL_SESSION,
     NO_SESSION,
@@ -32,12 +41,15 @@ from raftnet.wire.watches import Watch, WatchWhat
 
 # fmt: off
 # A rule has the lowest role that may send the kind. Its `fields` are () if a token with a prefix
-# may send it too, and None otherwise. The class Rights checks the bodies.
+# may send it too, and None otherwise. Its `send_fields` say the same about the role SEND. The class
+# Rights checks the bodies.
 KINDS: dict[int, Rule] = {
-    **dict.fromkeys((Kind.HELLO, Kind.STATUS, Kind.READ, Kind.WATCH, Kind.UNWATCH, Kind.SURVEY),
-                    Rule(Role.READ, ())),
+    **dict.fromkeys((Kind.HELLO, Kind.STATUS, Kind.READ, Kind.WATCH, Kind.UNWATCH),
+                    Rule(Role.READ, (), send_fields=())),
+    Kind.SURVEY: Rule(Role.READ, ()),
     **dict.fromkeys((Kind.LOG, Kind.STATISTICS, Kind.MEMORY), Rule(Role.READ)),
-    **dict.fromkeys((Kind.REQUEST, Kind.LINE_UP), Rule(Role.WRITE, ())),
+    Kind.REQUEST: Rule(Role.WRITE, (), send_fields=()),
+    Kind.LINE_UP: Rule(Role.WRITE, ()),
     **dict.fromkeys((Kind.CHANGE, Kind.TAKE_SNAPSHOT, Kind.READ_SNAPSHOT), Rule(Role.ADMIN)),
     **dict.fromkeys((Kind.JOIN, Kind.INVITE, Kind.PRE_VOTE, Kind.PRE_VOTE_REPLY, Kind.VOTE,
                      Kind.VOTE_REPLY, Kind.APPEND, Kind.APPEND_REPLY, Kind.HEARTBEAT,
@@ -59,6 +71,7 @@ _ACTIONS: dict[int, str] = {
     Kind.LOG: "read the log",
     Kind.STATISTICS: "read statistics",
     Kind.MEMORY: "read the memory usage",
+    Kind.SURVEY: "list workers or groups",
     Kind.REQUEST: "change queues or keys",
     Kind.LINE_UP: "take a lock",
     Kind.CHANGE: "change the members or the leader",
@@ -70,6 +83,7 @@ _ACTIONS: dict[int, str] = {
 # In a REQUEST, after the first command's length: its operation, and a name with its length.
 _FIRST_COMMAND_SLICE = slice(REQUEST_HEAD_BYTES + 4, REQUEST_HEAD_BYTES + 4 + 2 + 255)
 _FORBIDDEN = encode_forbidden()
+_LISTS_AND_AUDITED = LISTS | AUDITED
 # The commands and conditions in one request, including those in lists. The check runs in the loop,
 # and 2 MiB of tiny commands would otherwise hold it for nearly an election timeout.
 PARTS_MAX = 50_000
@@ -92,6 +106,8 @@ def _allowed(role: Role, has_prefix: bool) -> tuple[frozenset[int], dict[int, tu
     """
 
     def allows(rule: Rule) -> bool:
+        if role == Role.SEND:
+            return rule.send_fields is not None
         if has_prefix and rule.fields is None:  # the rule is only for tokens without a prefix
             return False
         return role >= rule.role
@@ -101,7 +117,9 @@ def _allowed(role: Role, has_prefix: bool) -> tuple[frozenset[int], dict[int, tu
     for operation, rule in _OPERATIONS.items():
         if not allows(rule):
             continue
-        if has_prefix and rule.fields:
+        if role == Role.SEND and rule.send_fields:
+            fields_by_operation[operation] = rule.send_fields
+        elif has_prefix and rule.fields:
             fields_by_operation[operation] = rule.fields
         else:
             fields_by_operation[operation] = ()
@@ -129,6 +147,7 @@ class Rights:
         "_part_count",
         "_session_hash",
         "expires_ms",
+        "has_audited",
         "id",
         "kinds",
         "name",
@@ -141,6 +160,7 @@ class Rights:
 
         # Counts the commands and conditions of the request being checked, to enforce PARTS_MAX.
         self._part_count = 0
+        self.has_audited = False  # whether the last checked request may have an AUDITED command
         self.name = name
         self.id = token_id
         self.role, self.expires_ms, self.prefix = grant
@@ -171,9 +191,10 @@ class Rights:
         if rule.role == Role.ROOT:
             return f"the token {self.name} may not {action}: use the secret file (--secret)"
         if rule.role > self.role:
+            advised = role_to_advise(self.role, rule.role)
             return (
                 f"the token {self.name} has the role {self.role.name.lower()} and may not "
-                f"{action}: use a token with the role {rule.role.name.lower()}"
+                f"{action}: use a token with the role {advised.name.lower()}"
             )
         return f"the token {self.name} may not {action}: use a token without a prefix"
 
@@ -183,12 +204,24 @@ class Rights:
             f"name that starts with {describe_name(self.prefix)}"
         )
 
+    def _job_key_error(self, action: str, key: bytes) -> ForbiddenError:
+        """Return the error for a key that this token, which has the role SEND, may not read."""
+        if jobs.queue_of_job_key(key):
+            return self._outside_prefix_error(action)
+        return ForbiddenError(self._why_not(action, _OPERATIONS[Operation.KV_GET]))
+
     def checked_watch(self, asked: Watch) -> Watch:
         """Return the watch, narrowed to the token's prefix. Raises ForbiddenError."""
+        action = f"watch {describe_name(asked.name)}"
+        if self.role == Role.SEND:
+            if asked.what != WatchWhat.KEY:
+                raise ForbiddenError(self._why_not(action, KINDS[Kind.WATCH]))
+            if not is_job_key_within(asked.name, self.prefix):
+                raise self._job_key_error(action, asked.name)
         name = narrowed(asked.name, self.prefix)
         # Only the watch of a prefix can be narrowed, not that of a single name.
         if name is None or (name != asked.name and asked.what != WatchWhat.PREFIX):
-            raise self._outside_prefix_error(f"watch {describe_name(asked.name)}")
+            raise self._outside_prefix_error(action)
         return asked._replace(name=name)
 
     def check_lock(self, key: bytes) -> None:
@@ -217,7 +250,7 @@ class Rights:
         operation = command[0]
         if operation not in _READS:
             raise ForbiddenError(f"operation {operation} is not allowed in a READ: send a REQUEST")
-        if operation == Operation.QUEUES:
+        if operation == Operation.QUEUES and self.role != Role.SEND:
             # This command lists all queues. `read_within` later drops those outside the prefix.
             commands.decode_queues(command)  # raises if the command is malformed
             return framed
@@ -227,6 +260,8 @@ class Rights:
         # Narrow a listing to the prefix. A read has no receipts, so no lease is looked up.
         checked = confine(command, fields, self.prefix, find_lease=lambda _: None)
         if checked is None:
+            if Field.JOB_KEY in fields:
+                raise self._job_key_error(_action_of(command), take_text(command, 1)[0])
             raise self._outside_prefix_error(_action_of(command))
         return encode_counted(checked)
 
@@ -237,6 +272,7 @@ class Rights:
         fails. The session id is hashed with the token's ID, so that no other token can use the
         session. `body` must contain at least the whole head. Raises TooManyPartsError.
         """
+        self.has_audited = False
         session = body[:SESSION_BYTES]
         # INTERNAL_SESSION is reserved for the leader. It stays, so that the gateway refuses it.
         if session != NO_SESSION and session != INTERNAL_SESSION:
@@ -278,8 +314,10 @@ class Rights:
         if fields is None:  # the operation is not allowed
             return None
         try:
-            if command[0] in LISTS:
-                return self._checked_list(command, find_lease)
+            if command[0] in _LISTS_AND_AUDITED:  # one test for all other commands
+                if command[0] in LISTS:
+                    return self._checked_list(command, find_lease)
+                self.has_audited = True
             if not fields:  # there are no names to compare with a prefix
                 return command
             return confine(command, fields, self.prefix, find_lease)
@@ -297,6 +335,8 @@ class Rights:
         if self._part_count > PARTS_MAX:
             raise TooManyPartsError
 
+        if conditions and self.role == Role.SEND:
+            return None
         new_conditions = conditions
         if self.prefix:
             new_conditions = []

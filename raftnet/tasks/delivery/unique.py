@@ -16,6 +16,7 @@ import os
 from typing import Any, NamedTuple
 
 from raftnet.client import Client, LeasedMessage, RaftnetError
+from raftnet.client.calls.sendrole import needs_write
 from raftnet.tasks import headers
 from raftnet.tasks.calls import Call, Operation, read_body
 from raftnet.tasks.delivery.conditional import digest, execute_if
@@ -44,6 +45,7 @@ class _Unstarted(NamedTuple):
     delay_s: float  # the rest of its delay
 
 
+@needs_write("a unique call")
 def enqueue(client: Client, call: Call[Any], now: float) -> int:
     """Enqueue the call, unless the newest job with its key is an equal call that has yet to start.
     Returns the id of the job."""

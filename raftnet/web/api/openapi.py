@@ -130,8 +130,10 @@ def _security(route: Route) -> dict[str, Any]:
     if route.path == rights.HEALTH:  # the health check needs no token
         return {"security": []}
     # A token may be limited to names with a prefix. Some routes refuse such a token.
-    role, allows_prefix = rights.RULES[f"{route.method} {route.path}"]
+    role, allows_prefix, allows_send = rights.RULES[f"{route.method} {route.path}"]
     description = f"Requires a token with at least the {role.name.lower()} role"
+    if allows_send:
+        description += ", or with the send role"
     if allows_prefix:
         description += "."
     else:

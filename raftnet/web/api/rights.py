@@ -1,7 +1,8 @@
 """The rights that each route needs, if the cluster has tokens. A route without a rule is refused.
 
 A token's *grant* has a role (read, write or admin, each including the previous ones) and possibly a
-prefix, which limits the token to queues and keys whose names start with it.
+prefix, which limits the token to queues and keys whose names start with it. The role send is apart
+from that order: it may use only the routes whose rule says so.
 
 The nodes check every request again, prefixes included. The exception is monitoring data, which this
 process reads with its own credential: only this table protects it.
@@ -12,14 +13,29 @@ from typing import NamedTuple
 from raftnet.errors import ErrorCode
 from raftnet.report.jsonforms import printable
 from raftnet.web.http.messages import Problem
-from raftnet.wire.auth import Grant, Role
+from raftnet.wire.auth import Grant, Role, role_to_advise
 
 
 class Rule(NamedTuple):
-    """The lowest role for a route, and whether a token with a prefix may use it."""
+    """The lowest role for a route, and whether it is open to a prefix and to the role send."""
 
     role: Role
     allows_prefix: bool = True
+    allows_send: bool = False
+
+    def allows(self, role: Role) -> bool:
+        """Return whether a token with this role may use the route, apart from its prefix."""
+        if role == Role.SEND:
+            return self.allows_send
+        return role >= self.role
+
+    def refusal_text(self, role: Role, subject: str) -> str:
+        """Return the error for a role that is not allowed. `subject` names the request."""
+        advised = role_to_advise(role, self.role)
+        needed = advised.name.lower()
+        if advised != self.role:
+            needed = f"{self.role.name.lower()} or {needed}"
+        return f"your token has the {role.name.lower()} role, but {subject} needs the {needed} role"
 
 
 HEALTH = "/healthz"  # needs no token
@@ -31,13 +47,15 @@ _ROUTES_BY_RULE = {
         "GET /kv/",
         "GET /kv/{key*}",
         "GET /watch",
-        "GET /queues/{queue}/jobs/{id}",
         "GET /subscriptions",
         "GET /schedules",
         "GET /queues/{queue}/messages",
         "GET /queues/{queue}/messages/{id}",
-        "GET /openapi.json",
         "GET /shards",
+    ),
+    Rule(Role.READ, allows_send=True): (
+        "GET /queues/{queue}/jobs/{id}",
+        "GET /openapi.json",
     ),
     Rule(Role.READ, allows_prefix=False): (
         "GET /status",
@@ -46,8 +64,11 @@ _ROUTES_BY_RULE = {
         "GET /",
         PAGE,
     ),
-    Rule(Role.WRITE): (
+    Rule(Role.WRITE, allows_send=True): (
         "POST /queues/{queue}",
+        "POST /execute",  # the nodes check its operations
+    ),
+    Rule(Role.WRITE): (
         "PUT /queues/{queue}",
         "DELETE /queues/{queue}",
         "POST /queues/{queue}/take",
@@ -60,7 +81,6 @@ _ROUTES_BY_RULE = {
         "POST /extend/{receipts}",
         "PUT /kv/{key*}",
         "DELETE /kv/{key*}",
-        "POST /execute",
         "PUT /queues/{queue}/topics/{topic}",
         "DELETE /queues/{queue}/topics/{topic}",
         "PUT /queues/{queue}/schedules/{name}",
@@ -99,11 +119,8 @@ def check(grant: Grant, method: str, path: str) -> None:
     rule = RULES.get(name)
     if rule is None:
         text = "this route has no access rule, so no token can use it: report this as a bug"
-    elif grant.role < rule.role:
-        text = (
-            f"your token has the {grant.role.name.lower()} role, but this request needs the "
-            f"{rule.role.name.lower()} role"
-        )
+    elif not rule.allows(grant.role):
+        text = rule.refusal_text(grant.role, "this request")
     elif grant.prefix and not rule.allows_prefix:
         text = (
             f"your token is limited to the prefix {printable(grant.prefix)!r}, but this route "

@@ -32,6 +32,7 @@ from raftnet.web.http.limits import Limits
 from raftnet.web.http.messages import Problem
 from raftnet.web.http.room import RETRY
 from raftnet.web.service import Service
+from raftnet.wire.auth import Role
 
 CALLERS_MAX = 1_000  # at this limit, a new token replaces the one that has been idle longest
 _CHECKED_MAX = 8  # unknown tokens that are checked at a time
@@ -278,6 +279,11 @@ class Callers:
             self.own_fault = ""
 
         warning = self.own_fault
+        if not warning and watch.grant and watch.grant.role == Role.SEND:
+            warning = (
+                "the token of this web process has the role send, so the dashboard and /metrics "
+                "are incomplete: restart the web process with a token that has the role read"
+            )
         if not warning and watch.grant and watch.grant.prefix:
             warning = (
                 "the token of this web process has a prefix, so the dashboard and /metrics are "

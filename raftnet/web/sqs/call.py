@@ -24,6 +24,7 @@ from raftnet.web.sqs.errors import SqsError, shown
 from raftnet.web.sqs.fields import Fields, is_identifier
 from raftnet.web.sqs.repeats import Repeats
 from raftnet.web.sqs.signature import scope_of
+from raftnet.wire.auth import Role
 
 ACCOUNT = "000000000000"
 _search_name_after_account = re.compile(r"[^/]/[0-9]{12}/(.+)", re.DOTALL).search
@@ -41,6 +42,7 @@ class Call:
     fields: Fields
     key_id: str  # the access key id; empty if the cluster has no tokens
     is_https: bool
+    own_client: AsyncClient  # the web process's client; only `lookup_client` may use it
     # Keeps `client` open while the current task runs. The default does nothing.
     keep_client: Callable[[], object] = bool
     # An operation may set this callback to learn whether its answer arrived (see `Response.told`).
@@ -50,6 +52,22 @@ class Call:
     def client(self) -> AsyncClient:
         """The cluster client that acts with the rights of the request's token."""
         return self.service.client
+
+    @property
+    def can_only_send(self) -> bool:
+        """Whether the request's token has the role send."""
+        return self.service.grant is not None and self.service.grant.role == Role.SEND
+
+    @property
+    def lookup_client(self) -> AsyncClient:
+        """The client that reads the record of a queue whose name `allowed` has accepted.
+
+        Sending a message needs the record. A token with the role send may not read it, so the web
+        process does that with its own rights.
+        """
+        if self.can_only_send:
+            return self.own_client
+        return self.client
 
     @property
     def prefix(self) -> bytes:
@@ -101,7 +119,7 @@ class Call:
     async def queue(self) -> tuple[str, Record]:
         """Return the name and the cached record of the queue in QueueUrl. Raises SqsError."""
         name = self.queue_name()
-        return name, await self.catalog.recent(self.client, name)
+        return name, await self.catalog.recent(self.lookup_client, name)
 
     def allowed(self, name: str) -> str:
         """Return a queue name, or raise SqsError if it is invalid or outside the token's prefix.
