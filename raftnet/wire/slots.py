@@ -34,6 +34,8 @@ NO_SHARD = SLOTS + 2  # a receipt that every shard answers with MOVED
 COUNTER_BITS = 48
 COUNTER_MASK = (1 << COUNTER_BITS) - 1
 MOVED_DELIVERY = COUNTER_MASK  # no real delivery has this counter; its slot is NO_SHARD
+# An acknowledgement that changes nothing, because every shard answers it with MOVED.
+DUMMY_COMMAND = queuecommands.encode_ack([(0, MOVED_DELIVERY)])
 # The index of a read or watch has the log index in its low bits, and the shard minus one above.
 INDEX_BITS = 45
 INDEX_MASK = (1 << INDEX_BITS) - 1

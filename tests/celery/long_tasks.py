@@ -13,7 +13,7 @@ import unittest
 from datetime import UTC, datetime, timedelta
 from unittest import mock
 
-from celery import chain, chord, exceptions, group
+from celery import Celery, chain, chord, exceptions, group
 from kombu.exceptions import OperationalError
 
 from raftnet.celery import results
@@ -63,6 +63,17 @@ class ShopCase(unittest.TestCase):
 
     def keys(self, prefix):
         return [key.decode() for key, _, _ in client.kv_list(PREFIX + prefix)]
+
+
+class SendRole(unittest.TestCase):
+    def test_it_is_not_enough(self):
+        url = client.create_token("front", "send")
+        text = "has the role send, but Celery needs the role write"
+        with (
+            Celery(broker=url, set_as_current=False) as app,
+            self.assertRaisesRegex(exceptions.ImproperlyConfigured, text),
+        ):
+            app.send_task("add")
 
 
 class Results(ShopCase):

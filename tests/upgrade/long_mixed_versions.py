@@ -15,11 +15,13 @@ import unittest
 from pathlib import Path
 
 from raftnet import VERSION
-from raftnet.client import Client
+from raftnet.client import Client, RefusedError
+from raftnet.client.admin import shards
 from raftnet.server import moverprocess
 from tests.documents import blocks
 from tests.documents.terminal import Terminal
 from tests.support import forks, launch
+from tests.support.secretfiles import secret_file
 from tests.upgrade import programs
 from tools.processes import HOST, LocalCluster, free_ports, wait_until
 
@@ -101,6 +103,39 @@ class SnapshotsTest(unittest.TestCase):
 
     def test_from_todays_leader(self):
         self.join(TODAYS, OLD)
+
+
+class SendRoleTest(unittest.TestCase):
+    def cluster(self, *node_programs: str) -> LocalCluster:
+        cluster = self.enterContext(
+            LocalCluster(len(node_programs), status_s=WAIT_S, secret=secret_file())
+        )
+        for node, program in zip(cluster.nodes, node_programs, strict=True):
+            with programs.nodes_of(folder_of(program)):
+                node.start()
+        return cluster.start(WAIT_S)
+
+    def test_both_versions_refuse_the_role_alike(self):
+        cluster = self.cluster(OLD, TODAYS)
+        client = self.enterContext(Client(cluster.endpoint, WAIT_S))
+        with self.assertRaisesRegex(RefusedError, "too old .*: upgrade raftnet on all nodes"):
+            client.create_token("front", "send")
+        cluster.wait_settled()
+        self.assertEqual(client.tokens(), [])
+
+    def test_an_old_shard_prevents_the_role_and_an_old_client_fails_with_it(self):
+        first, second = self.cluster(TODAYS), self.cluster(OLD)
+        client = self.enterContext(Client(first.endpoint, WAIT_S))
+        url = client.create_token("front", "send")
+        old = launch.mqclient([url], "enqueue", "m", "--timeout", "1s", root=folder_of(OLD))
+        self.assertNotEqual(old.returncode, 0)
+        self.assertIn("role 0 is unknown", old.stderr)
+
+        client.revoke_token("front")
+        shards.add(client, second.addresses)
+        with self.assertRaisesRegex(RefusedError, "shard 2 has a node that is too old"):
+            client.create_token("front", "send")
+        self.assertEqual(client.tokens(), [])
 
 
 class ReplacedFilesTest(unittest.TestCase):

@@ -34,7 +34,7 @@ from raftnet.wire.requests import (
     REQUEST_HEAD_BYTES,
     SESSION_BYTES,
 )
-from raftnet.wire.slots import HOME_BYTES, SESSION_MARK
+from raftnet.wire.slots import DUMMY_COMMAND, HOME_BYTES, SESSION_MARK
 from raftnet.wire.text.describevalues import describe_name
 from raftnet.wire.tokens import encode_forbidden
 from raftnet.wire.watches import Watch, WatchWhat
@@ -312,6 +312,9 @@ class Rights:
             return None
         fields = self._allowed_operations.get(command[0])
         if fields is None:  # the operation is not allowed
+            # On a newly sharded store, a request with an Idempotency-Key begins with the dummy.
+            if encode_counted(command) == DUMMY_COMMAND:
+                return command
             return None
         try:
             if command[0] in _LISTS_AND_AUDITED:  # one test for all other commands

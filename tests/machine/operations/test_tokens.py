@@ -86,11 +86,21 @@ class CommandsTest(TokenCase):
         self.assertEqual(first.results[0][0], Status.OK)
         self.assertEqual((self.ask(A, 1, put("shop")), self.table.serial), (first, 1))
 
+    def test_the_role_send_needs_state_version_7(self):
+        self.machine.state_version = 6
+        refusal = (Status.LIMIT, b"a token's role is read, write or admin")  # as 0.4.0 answers
+        self.assertEqual(self.do(put("a", Role.SEND)), [refusal])
+        self.assertEqual(self.do(put("a", Role.ROOT)), [refusal])
+        self.machine.state_version = 7
+        self.create("a", role=Role.SEND, prefix=b"p")
+        self.assertEqual(self.table.by_name["a"].role, Role.SEND)
+        self.assertEqual(state_of(load(encode_state(self.machine))), state_of(self.machine))
+
     def test_invalid_tokens_are_refused(self):
         names = ("root", "Shop", "-a", "_a", "a.b", "a b", "a\n", "é", "٣", "a" * 64)
         for command in (
             *map(put, names),
-            put("a", 0),
+            put("a", Role.ROOT + 1),
             put("a", Role.ROOT),
             put("a", 255),
             put("a", Role.ADMIN, b"p"),

@@ -19,6 +19,7 @@ from raftnet.wire import (
     tokens,
     topics,
 )
+from raftnet.wire.auth import Role
 from raftnet.wire.commands import Status
 from raftnet.wire.moves import INSTALLED, Reason
 from raftnet.wire.shards import CHUNK_BYTES
@@ -102,6 +103,13 @@ class MapTest(ShardsCase):
         for number, given in ((3, THREE_SHARDS), (2, THREE_SHARDS._replace(store_id=bytes(16)))):
             status, _ = do(self.two, shards.encode_map_command(number, given))
             self.assertEqual(status, Status.LIMIT)
+
+    def test_a_copy_of_the_role_send_needs_state_version_7(self):
+        copy = tokens.encode_token_copy(1, [], [tokens.TokenRow("a", 1 << 32, Role.SEND, b"", 0)])
+        for version, status, names in ((6, Status.MALFORMED, []), (7, Status.OK, ["a"])):
+            self.two.state_version = version
+            self.assertEqual(do(self.two, copy), (status, b""))
+            self.assertEqual(list(self.two.executor.tokens.by_name), names)
 
     def test_a_revoked_token_never_returns(self):
         row = tokens.TokenRow("shop", 1 << 32, 2, b"", 0)

@@ -633,6 +633,16 @@ class SecuredTest(SecuredCase):
             self.delete(self.url, message)
         self.assertEqual(self.native(url).describe().leased, 1)
 
+    def test_the_send_role(self):
+        sqs = self.connect(key=self.new_key("front", role="send", prefix="shop-"))
+        self.sqs.create_queue(QueueName="shop-front")
+        url = sqs.get_queue_url(QueueName="shop-front")["QueueUrl"]
+        sqs.send_message(QueueUrl=url, MessageBody="a")
+        sqs.send_message_batch(QueueUrl=url, Entries=[{"Id": "1", "MessageBody": "b"}])
+        self.refused("AccessDenied", sqs.purge_queue, QueueUrl=url)
+        received = self.sqs.receive_message(QueueUrl=url, MaxNumberOfMessages=10)["Messages"]
+        self.assertEqual([message["Body"] for message in received], ["a", "b"])
+
     def test_the_read_role(self):
         sqs = self.connect(key=self.new_key("reader", role="read"))
         self.all_refused("AccessDenied", sqs, but=READS)
