@@ -131,8 +131,9 @@ class SendRoleTest(unittest.TestCase):
         self.assertNotEqual(old.returncode, 0)
         self.assertIn("role 0 is unknown", old.stderr)
 
+        _, (warning,) = shards.add(client, second.addresses)
+        self.assertRegex(warning, "shard 2 was not updated .*upgrade raftnet on all nodes")
         client.revoke_token("front")
-        shards.add(client, second.addresses)
         with self.assertRaisesRegex(RefusedError, "shard 2 has a node that is too old"):
             client.create_token("front", "send")
         self.assertEqual(client.tokens(), [])

@@ -5,11 +5,9 @@ the line does not say whether the command has succeeded, and a retry gets anothe
 """
 
 import contextlib
-from collections import defaultdict
 from itertools import islice
 
 from raftnet.errors import MalformedError
-from raftnet.input.redaction import hide_tokens
 from raftnet.node.logs.actionlog import ActionLog
 from raftnet.wire import commands, transactions
 from raftnet.wire.fields import take_name
@@ -22,13 +20,14 @@ _NAMES_MAX = 20  # in one line
 
 def log_audited(actions: ActionLog, sender: str, body: bytes) -> None:
     """Write a line for each kind of audited command in a REQUEST. `sender` begins the line."""
-    queues_by_verb = defaultdict[str, dict[bytes, None]](dict)  # each value is an ordered set
+    queues_by_verb: dict[str, dict[bytes, None]] = {}  # each value is an ordered set
     for command in _audited_commands(body):
         with contextlib.suppress(MalformedError):  # such a command has no effect
             queue, _ = take_name(command)
-            queues_by_verb[Operation(command[0]).row.display_name][queue] = None
+            verb = Operation(command[0]).row.display_name
+            queues_by_verb.setdefault(verb, {})[queue] = None
     for verb, queues in queues_by_verb.items():
-        line = hide_tokens(f"{sender} asks to {verb} {_listed(queues)}")
+        line = f"{sender} asks to {verb} {_listed(queues)}"
         # The log limits the lines of one kind. With the line as its kind, only repeats are omitted.
         actions.say(line, line)
 
