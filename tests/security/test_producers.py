@@ -86,11 +86,11 @@ FORBIDDEN_ACTIONS = """
 """
 ADVICE = "has the role send.*: use a token with the role write"
 URLS = {}  # by the token's name
-root = node = web = None
+first = root = node = web = None
 
 
 def setUpModule():
-    global root, node, web
+    global first, root, node, web
     forks.instead_of_starts()
     first, second = unittest.enterModuleContext(clusters_of(2, secret=secret_file()))
     (node,) = second.nodes
@@ -343,6 +343,13 @@ class HttpTest(WebCase):
         self.assert_logged("purge")
         self.ask("DELETE", self.path, token="office")
         self.assert_logged("delete")
+
+
+class OwnTokenTest(unittest.TestCase):
+    def test_a_web_process_warns_of_the_role(self):
+        with launch.Web(first, has_secret=False, servers=[URLS["everywhere"]]).start() as process:
+            warning = "the token of this web process has the role send"
+            wait_until(lambda: warning in process.log_text(), WAIT_S, "the warning")
 
 
 class SqsTest(WebCase):
