@@ -114,6 +114,11 @@ def token_of(name):
     return read_url(URLS[name])[1].token
 
 
+def count_refusals():
+    with Client(node.endpoint, WAIT_S) as client:
+        return client.statistics(node.address).numbers.get("refused_forbidden", 0)
+
+
 def finish(queue, count=1):
     """Do the next jobs. The result of each is its message."""
     for _ in range(count):
@@ -158,7 +163,7 @@ class ClientTest(Case):
         self.assertEqual(self.client.rights(), (Role.SEND, 0, b"shop/"))
 
     def test_waiting_for_results_sends_no_forbidden_request(self):
-        refusals = node.log_text().count("FORBIDDEN")
+        refusals = count_refusals()
         jobs = [self.queue.submit(str(number)) for number in range(20)]
         self.assertEqual((jobs[0].state(), jobs[0].progress().attempt), ("pending", 0))
         with self.assertRaisesRegex(JobError, "still pending"):
@@ -168,7 +173,7 @@ class ClientTest(Case):
             self.assertEqual(jobs[0].result(WAIT_S), 0)
             finishing.result()
             self.assertEqual(self.queue.results(jobs, WAIT_S), list(range(20)))
-        self.assertEqual(node.log_text().count("FORBIDDEN"), refusals)
+        self.assertEqual(count_refusals(), refusals)
 
     def test_many_results_are_the_first_call_of_a_client(self):
         done, failed = root.queue(self.name).enqueue_batch(["1", "2"], keep_s="1h")
