@@ -1,4 +1,4 @@
-"""What the rest of raftnet knows about Celery's queues and messages.
+"""Recognizes Celery's own queues, and the send time in its tasks, without importing Celery.
 
 Celery makes some queues for itself, for remote control and events. Only the name distinguishes them
 from an application's queues, because Celery's workers store nothing else about them. Each kind of

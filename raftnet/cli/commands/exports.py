@@ -10,9 +10,6 @@ from collections.abc import Iterator
 from raftnet.cli import arguments as kinds
 from raftnet.cli.commands import Commands, Section, argument
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
-from raftnet.cli.exports.exporting import Export
-from raftnet.cli.exports.importing import Import
-from raftnet.cli.exports.keyitems import item_reader
 from raftnet.cli.exports.parsing import read_records
 from raftnet.cli.lines import lineinput
 from raftnet.cli.output import Output
@@ -60,8 +57,10 @@ _NOUNS = {
 )
 def export(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Write the export to stdout, and a summary to stderr."""
-    with item_reader(client) as read_items:
-        run = Export(client, read_items, output, arguments.queues, arguments.keys)
+    from raftnet.cli.exports import exporting, keyitems  # slow to load, seldom needed
+
+    with keyitems.item_reader(client) as read_items:
+        run = exporting.Export(client, read_items, output, arguments.queues, arguments.keys)
         output.count("records exported", run.counts.total)
         run.run()
     summary = f"exported {_summary(run.counts)}"
@@ -113,10 +112,12 @@ def export(client: Client, arguments: argparse.Namespace, output: Output) -> int
 )
 def import_file(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Import a file, and print what was added."""
-    with _opened(arguments.file) as descriptor, item_reader(client) as read_items:
+    from raftnet.cli.exports import importing, keyitems  # slow to load, seldom needed
+
+    with _opened(arguments.file) as descriptor, keyitems.item_reader(client) as read_items:
         _check_whole_file(descriptor, arguments.encoding, output)
         client.rights()  # this connects, and so tells the client which shard has which key
-        run = Import(client, read_items, output, arguments.overwrite, arguments.again)
+        run = importing.Import(client, read_items, output, arguments.overwrite, arguments.again)
         output.count("records imported", lambda: run.counts.total() + run.skipped)
         try:
             with _without_resume_token(client):

@@ -147,9 +147,8 @@ class AsyncWatching(Outages):
         self._is_closed = False
         self._has_asked = False  # whether the watch has been requested from any node
         self._task: asyncio.Task[None] | None = None  # starts or resumes the watch
-        if (
-            not self._exchange.told
-        ):  # "from now on" must not depend on when the first event is taken
+        # "From now on" must not depend on when the first event is taken.
+        if not self._exchange.told:
             client._precede_next_call(self._run_in_task(self._resume()))
 
     # These properties are repeated from the base class for their text in help().

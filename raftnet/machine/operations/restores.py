@@ -85,32 +85,26 @@ class Restores:
         group = b"" if origin else options.group
         uses_tags = tags and not origin
 
+        def new(kind: type[Message], place: int, id: int, body: Body) -> Message:
+            sent_ms = executor.sent_ms
+            return kind(
+                place, id, body, options.priority, 0, expires_ms, origin, events, sent_ms, tags=tags
+            )
+
         first_id = executor.next_message_id
         executor.next_message_id += len(bodies)
         name = options.queue
         deliveries, groups_and_jobs = executor.deliveries, executor.groups_and_jobs
         for id, body in enumerate(bodies, first_id):
-            rest = (
-                id,
-                body,
-                options.priority,
-                0,
-                expires_ms,
-                origin,
-                events,
-                executor.sent_ms,
-                0,
-                tags,
-            )
             # Such a message holds up its group during its delay, as it does after a RELEASE. If the
             # group is full, the message waits for its turn instead.
             if options.delay_ms and (not group or groups_and_jobs.admit(queue, group)):
-                waiting = Waiting(deliveries.place(), *rest)
+                waiting = new(Waiting, deliveries.place(), id, body)
                 if uses_tags:
                     groups_and_jobs.enter(name, queue, waiting, due_ms)
                 else:
                     deliveries.delay(name, queue, due_ms, waiting)
             elif uses_tags:
-                groups_and_jobs.enter(name, queue, Message(id, *rest))
+                groups_and_jobs.enter(name, queue, new(Message, id, id, body))
             else:
-                deliveries.put(name, queue, Message(id, *rest))
+                deliveries.put(name, queue, new(Message, id, id, body))
