@@ -63,7 +63,7 @@ class Change(NamedTuple):
     value: bytes        # SIZE: as encode_sizes; empty where the key is gone
 
 
-class WatchEvent(NamedTuple):
+class WatchReply(NamedTuple):
     """What a node tells. `changes` None: the watch is over, as was asked for."""
 
     index: int          # everything up to this entry has been told
@@ -106,13 +106,13 @@ def encode_watch_ended(index: int) -> bytes:
     return _EVENT.pack(index, ENDED)
 
 
-def decode_watch_event(body: bytes) -> WatchEvent:
+def decode_watch_event(body: bytes) -> WatchReply:
     """Raises MalformedError."""
     index, count = unpack_head(_EVENT, body, "WATCH_EVENT")
     offset = _EVENT.size
     if count == ENDED:
         check_end(offset, body, "WATCH_EVENT")
-        return WatchEvent(index, None)
+        return WatchReply(index, None)
     changes = []
     size = len(body)
     for _ in range(count):
@@ -128,7 +128,7 @@ def decode_watch_event(body: bytes) -> WatchEvent:
             raise MalformedError("WATCH_EVENT: a value is truncated")
         changes.append(Change(kind, name, version, changed, body[start:offset]))
     check_end(offset, body, "WATCH_EVENT")
-    return WatchEvent(index, changes)
+    return WatchReply(index, changes)
 
 
 def encode_sizes(leased: int, delayed: int, size_bytes: int) -> bytes:

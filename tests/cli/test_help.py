@@ -50,7 +50,8 @@ class Help(CommandLineCase):
                     self.assertIn(
                         f"\n  {PROGRAM} {example}\n", self.run_words("help", *name.split())[1]
                     )
-                    parsed = parser.parse_args(shlex.split(example.partition(" < ")[0]))
+                    command_line = re.split(" [<>] ", example)[0]
+                    parsed = parser.parse_args(shlex.split(command_line))
                     self.assertTrue(f"{parsed.command.name} ".startswith(f"{name} "))
 
     def test_examples_at_the_prompt_can_be_typed_there(self):

@@ -130,7 +130,7 @@ class ReaderTest(PipeCase):
         self.fill(JOBS[:5])
         process = self.start(*ALL)
         for line in process.stdout:
-            self.queue.enqueue(line)
+            self.queue.enqueue(line.rstrip())
             self.assertLess(len(self.batches()), 10)
         self.assertEqual(self.end_of(process), (0, ""))
 

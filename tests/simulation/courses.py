@@ -7,7 +7,7 @@ from raftnet.raft.membership import Membership, encode_membership
 from raftnet.wire import commands, requests
 from raftnet.wire.operations import STATE_VERSION
 from raftnet.wire.requests import INTERNAL_SESSION, Reply
-from raftnet.wire.watches import Change, Watch, WatchEvent
+from raftnet.wire.watches import Change, Watch, WatchReply
 from tools.simulation.reference import Reference
 from tools.simulation.watchhistory import WatchRecord
 from tools.simulation.workhistory import WorkHistory
@@ -92,5 +92,5 @@ class Course:
     def event(self, record: WatchRecord, *changes: tuple, index: int | None = None) -> None:
         """What a watch is told, now."""
         self.now_ms += STEP_MS
-        record.events.append((WatchEvent(self.index if index is None else index,
+        record.events.append((WatchReply(self.index if index is None else index,
                                          [Change(*change) for change in changes]), self.now_ms))

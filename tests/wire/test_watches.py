@@ -4,7 +4,7 @@ import unittest
 
 from raftnet.errors import MalformedError
 from raftnet.wire import watches
-from raftnet.wire.watches import Change, EventType, Watch, WatchEvent, WatchWhat
+from raftnet.wire.watches import Change, EventType, Watch, WatchReply, WatchWhat
 
 CHANGES = [Change(EventType.PUT, b"k", 7, 9, b"value"),
            Change(EventType.DELETED, b"\xff" * 255, 8, 9, b""),
@@ -33,15 +33,15 @@ class WatchBodies(unittest.TestCase):
                 watches.decode_watch(body)
 
     def test_event(self):
-        for event in [WatchEvent(0, []), WatchEvent(2**64 - 1, CHANGES),
-                      WatchEvent(3, CHANGES[:1])]:
+        for event in [WatchReply(0, []), WatchReply(2**64 - 1, CHANGES),
+                      WatchReply(3, CHANGES[:1])]:
             body = watches.encode_watch_event(*event)
             self.assertEqual(watches.decode_watch_event(body), event)
             self.assert_exact(watches.decode_watch_event, body)
 
     def test_the_last_event(self):
         body = watches.encode_watch_ended(5)
-        self.assertEqual(watches.decode_watch_event(body), WatchEvent(5, None))
+        self.assertEqual(watches.decode_watch_event(body), WatchReply(5, None))
         self.assert_exact(watches.decode_watch_event, body)
 
     def test_a_count_is_not_believed(self):

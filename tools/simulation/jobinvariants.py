@@ -12,7 +12,7 @@ from itertools import product
 from raftnet.machine.contents.settings import Settings, defaults_of
 from raftnet.machine.machine import Applied, Machine
 from raftnet.raft.entry import Entry, EntryKind
-from raftnet.wire import commands, jobs, queuecommands, queueresults, schedules, topics
+from raftnet.wire import commands, jobs, queuecommands, queueresults, restores, schedules, topics
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from raftnet.wire.queuecommands import Setting
@@ -134,6 +134,9 @@ class JobInvariants:
                 bodies = commands.decode_enqueue(one.command)[1]
             elif one.did(Operation.ENQUEUE_WITH, Operation.SEND):
                 bodies = self._without_duplicates(one)
+            elif one.did(Operation.RESTORE):  # a topic does not forward these
+                options, restored = restores.decode_restore(one.command)
+                expected.update(product([options.origin or one.name], restored))
             if bodies:
                 subscribers = self._subscribers[one.name]
                 expected.update(product(subscribers or [one.name], bodies))

@@ -3,7 +3,7 @@
 from typing import Any
 
 from raftnet.client.core.session import Refusal
-from raftnet.wire import commands, jobs, kvcommands, queuecommands, schedules, topics
+from raftnet.wire import commands, jobs, kvcommands, queuecommands, restores, schedules, topics
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from raftnet.wire.pages import START, Cursor
@@ -46,6 +46,8 @@ _WORK = (
 )
 # Only every seventh seed has this work, because a paused queue exercises little else.
 _RARE_EVERY, _RARE_WORDS = 7, ("pause",) * 12 + ("get_schedule",) * 6
+# Imports are rare too. They have the seeds 15, 34, 53 and so on.
+_IMPORTS_EVERY, _IMPORTS_FIRST, _IMPORT_WORDS = 19, 15, ("restore",) * 15
 
 
 class JobWorker(SimulatedWorker):
@@ -61,6 +63,9 @@ class JobWorker(SimulatedWorker):
         if cluster.seed % _RARE_EVERY == 0:
             self.WORDS += _RARE_WORDS
             self.SINGLE_WORDS += _RARE_WORDS
+        if cluster.seed % _IMPORTS_EVERY == _IMPORTS_FIRST:
+            self.WORDS += _IMPORT_WORDS
+            self.SINGLE_WORDS += _IMPORT_WORDS
         super().__init__(cluster, number)
 
     def _next(self) -> None:
@@ -122,6 +127,23 @@ class JobWorker(SimulatedWorker):
                 randint(50, 5_000) if is_job else 0,
             )
         )
+
+    def _restore(self) -> bytes:
+        chance, randint = self.scheduler.chance, self.scheduler.randint
+        options = restores.RestoreOptions(
+            self._queue(),
+            group=self._pick(_GROUPS),
+            priority=self._pick((0, 0, 0, 7)),
+            ttl_ms=randint(50, 3_000) if chance(25) else 0,
+            keep_ms=randint(50, 5_000) if chance(30) else 0,
+        )
+        if chance(30):
+            options = options._replace(queue=b"graves", origin=options.queue, reason=b"why")
+        elif chance(20):
+            options = options._replace(delay_ms=randint(1, 1_500))
+        else:
+            options = options._replace(delivered=chance(50))
+        return restores.encode_restore(options, self._messages())
 
     def _ack_with(self) -> bytes:
         return jobs.encode_ack_with(

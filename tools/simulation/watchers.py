@@ -12,7 +12,7 @@ from raftnet.errors import ErrorCode
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind, encode_frame
 from raftnet.wire.watches import (
-    Watch, WatchEvent, WatchWhat, decode_watch_event, encode_unwatch, encode_watch)
+    Watch, WatchReply, WatchWhat, decode_watch_event, encode_unwatch, encode_watch)
 from tools.simulation.caller import THINK_MS, Caller, Connection
 from tools.simulation.node import SimulatedNode
 from tools.simulation.watchhistory import WatchRecord
@@ -195,7 +195,7 @@ class SimulatedWatcher(Caller):
         self._expect(code in RETRY_HERE or code in RETRY_ELSEWHERE, f"{code} {text}")
         self._resume(leader)
 
-    def _told(self, event: WatchEvent) -> None:
+    def _told(self, event: WatchReply) -> None:
         if event.changes is None:
             self._expect(self._ends, "an end marker for a watch that was not cancelled")
             self.record = None

@@ -10,7 +10,7 @@ with everything healed, has been told everything.
 
 from dataclasses import dataclass, field
 
-from raftnet.wire.watches import Change, EventType, Watch, WatchEvent, WatchWhat, decode_sizes
+from raftnet.wire.watches import Change, EventType, Watch, WatchReply, WatchWhat, decode_sizes
 from tools.simulation.promises import InvariantError
 from tools.simulation.reference import Reference
 
@@ -25,7 +25,7 @@ class WatchRecord:
     node: str
     asked: Watch
     asked_ms: int
-    events: list[tuple[WatchEvent, int]] = field(default_factory=list)  # and when each arrived
+    events: list[tuple[WatchReply, int]] = field(default_factory=list)  # and when each arrived
     # WATCH_GONE: (what the node had in its snapshots, how many changes it holds at least)
     gone: tuple[int, int] | None = None
     applied: int | None = None      # under way at the end: what its node had applied long before
@@ -128,7 +128,7 @@ class WatchHistory:
             self._accuse(record, f"the watch claims to be complete up to index {index}, but "
                          f"{right[told]} is missing")
 
-    def _check_state(self, record: WatchRecord, event: WatchEvent) -> None:
+    def _check_state(self, record: WatchRecord, event: WatchReply) -> None:
         """A watch from now on begins with what its key has."""
         name = record.asked.name
         right = []

@@ -117,7 +117,7 @@ COMMANDS.add(
     resume_option(),
     examples=(
         "token create shop --prefix shop. --secret cluster.secret",
-        "token create storefront --role send --prefix shop. --secret cluster.secret",
+        "token create web --role send --secret cluster.secret",
         "token create audit --role read --secret cluster.secret",
     ),
 )

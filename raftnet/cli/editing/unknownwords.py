@@ -63,7 +63,7 @@ OTHER_WORDS = {
         "status": "ping state nodes leader endpoint clusterstatus",
         "stats": "info metrics top",
         "transfer": "moveleader",
-        "backup": "dump save bgsave export",
+        "backup": "dump save bgsave",
         "snapshot": "compact compaction",
         "token": "login auth user users role acl adduser",
         "help all": "all commands",
