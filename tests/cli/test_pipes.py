@@ -1,6 +1,7 @@
 """`dequeue` into a pipe takes only what its reader reads, and signals end it in order."""
 
 import contextlib
+import io
 import itertools
 import os
 import random
@@ -15,6 +16,8 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
+from raftnet.cli.lines import outputpipe
+from raftnet.cli.output import Output
 from raftnet.client import Client
 from raftnet.client.calls.steps import OPERATION_AT
 from raftnet.wire import commands, requests
@@ -92,6 +95,15 @@ class ReaderTest(PipeCase):
             process = self.start(*FOLLOW, stdout=writer.fileno())
             self.assertEqual(reader.recv(9, socket.MSG_PEEK), b"0\n")
         self.assertEqual((self.end_of(process)[0], self.left()), (141, JOBS[1:]))
+
+    def test_a_socket_that_is_closed_during_the_check_does_not_count_as_read(self):
+        reader, writer = socket.socketpair()
+        with reader, writer, writer.makefile("wb", buffering=0) as stdout:
+            stdout.write(b"unread")
+            pipe = outputpipe.output_pipe(mock.Mock(), Output(stdout, io.StringIO()))
+            has_unread_bytes = pipe._has_unread_bytes
+            pipe._has_unread_bytes = lambda: reader.close() or has_unread_bytes()
+            self.assertRaises(BrokenPipeError, pipe.next_batch_size)
 
     def test_a_reader_that_has_gone_ends_the_wait_for_messages(self):
         self.fill(["a"])

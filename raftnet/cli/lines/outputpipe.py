@@ -60,8 +60,10 @@ class OutputPipe:
         """Wait until the pipe is empty, and return how many messages to dequeue next. Raises
         BrokenPipeError if the reader has gone."""
         while not is_interrupted():
+            # The reader is checked second, because closing a socket also empties it.
+            is_empty = not self._has_unread_bytes()
             self.check_reader()
-            if not self._has_unread_bytes():
+            if is_empty:
                 break
             waited_s = clock() - self._batch_at
             time.sleep(min(max(waited_s / 10, _PAUSE_S_MIN), _PAUSE_S_MAX))
