@@ -11,6 +11,7 @@ from unittest import mock
 from raftnet.client import MalformedError, NoAnswerError
 from raftnet.client.workers import pool
 from raftnet.client.workers.pool.cluster import Cluster
+from raftnet.client.workers.usercode import is_user_code
 from tests.cli.commandlines import ROOT
 from tests.workers.pools import LIMIT_S, ProgramCase
 
@@ -37,6 +38,16 @@ from shop import app
 def report():
     app.client.queue("seen").enqueue(json=__name__)
 """
+
+
+class WatchedFiles(unittest.TestCase):
+    def test_a_program_beside_the_package_is_watched(self):
+        self.assertTrue(is_user_code(str(ROOT / "shop.py")))
+        self.assertTrue(is_user_code(str(ROOT / "shop" / "jobs.py")))
+
+    def test_no_part_of_the_package_is_watched(self):
+        self.assertFalse(is_user_code(str(ROOT / "raftnet" / "errors.py")))
+        self.assertFalse(is_user_code(pool.__file__))
 
 
 class Reloading(ProgramCase):
