@@ -1,1 +1,1 @@
-"""The parts of bench.py, clientcost.py, count.py and httpbench.py."""
+"""The parts of bench.py and count.py."""
