@@ -92,7 +92,7 @@ if TYPE_CHECKING:
     from raftnet.client.aio.locks import AsyncLeadership, AsyncLock
     from raftnet.client.aio.queue import AsyncQueue
     from raftnet.client.aio.watching import AsyncWatching
-    from raftnet.client.workers import worker       # started by name; for tools like PyInstaller
+    from raftnet.workers import worker       # started by name; for tools like PyInstaller
 
 __all__ = [
     "AsyncClient", "AsyncConsumer", "AsyncJob", "AsyncLeadership", "AsyncLeasedMessage",

@@ -7,7 +7,7 @@ import sys
 import traceback
 from collections.abc import Sequence
 
-from raftnet.client.workers.searchedfolders import report_search
+from raftnet.workers.searchedfolders import report_search
 
 # The search of a package skips the modules and subpackages with these names.
 _SKIPPED_MODULES = ("__main__", "conftest", "migrations", "tests")

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from raftnet.client.workers.control import Control
+from raftnet.workers.job.control import Control
 
 # The program uses OpenTelemetry if this module is in sys.modules.
 PACKAGE = "opentelemetry.trace"

@@ -16,9 +16,9 @@ import raftnet.client
 import raftnet.tasks
 from raftnet import App, AsyncClient, Client
 from raftnet.client import EntryKind, JobError, RefusedError
-from raftnet.client.workers.pool import WorkerPool
 from raftnet.wire import commands, requests
 from raftnet.wire.operations import Operation
+from raftnet.workers.pool import WorkerPool
 from tests.arguments.examples import double
 from tests.support.secretfiles import secret_file
 from tools.processes import LocalCluster

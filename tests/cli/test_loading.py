@@ -24,7 +24,7 @@ with open(__file__ := "mqclient.py") as file:
 """
 FAILED_JOB = """
 import sys
-import raftnet.client.workers.worker
+import raftnet.workers.worker
 from raftnet.client.values.endings import ending_after
 sys.meta_path.clear()       # nothing can be imported any more
 try:
@@ -85,7 +85,7 @@ class TestShortCommand(CommandLineCase):
         self.assertEqual(within("raftnet.cli.commands") - {"helptopics"}, {"catalog", "messages"})
         self.assertLessEqual(within("raftnet.report"), {"jsonforms", "textrows"})
         self.assertLessEqual(within("raftnet.raft"), {"entry"})
-        for package in ("client.aio", "client.workers", "machine", "node", "server", "web", "zatt"):
+        for package in ("client.aio", "machine", "node", "server", "web", "workers", "zatt"):
             self.assertNotIn(f"raftnet.{package}", modules)
         self.assertEqual(SLOW_MODULES.intersection(modules), set())
         self.assertTrue(is_collecting)

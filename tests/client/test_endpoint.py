@@ -17,11 +17,11 @@ from raftnet.client import (
     MalformedError,
     RefusedError,
 )
-from raftnet.client.workers.pool import WorkerPool
 from raftnet.report.why import look_around
 from raftnet.web.observer.asking import Asking
 from raftnet.wire import greeting
 from raftnet.wire.frames import Kind, encode_frame
+from raftnet.workers.pool import WorkerPool
 from raftnet.zatt import messagepack
 from raftnet.zatt.answers import Answers
 from tests.client import fakenode

@@ -36,7 +36,7 @@ def names_of_the_library() -> dict[str, object]:
     for package in ("raftnet.client", "raftnet.wire", "raftnet.raft.entry"):
         module = importlib.import_module(package)
         below = pkgutil.walk_packages(getattr(module, "__path__", []), f"{package}.")
-        names = [each.name for each in below if ".workers" not in each.name]    # it has its help
+        names = [each.name for each in below]
         for module in [module, *map(importlib.import_module, names)]:
             found |= {name: value for name, value in vars(module).items()
                       if inspect.isclass(value) and value.__module__ == module.__name__}

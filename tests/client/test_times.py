@@ -8,8 +8,8 @@ from datetime import timedelta
 
 from raftnet import client as library
 from raftnet.client import Client, MalformedError, Setting
-from raftnet.client.workers.pool import WorkerPool
 from raftnet.wire.frames import Kind
+from raftnet.workers.pool import WorkerPool
 from tests.client import asyncface
 from tests.client.clustertime import ClusterTime
 from tests.client.fakenode import SILENT_AFTER, FakeCluster

@@ -7,9 +7,9 @@ from unittest import mock
 
 from raftnet.client import MalformedError
 from raftnet.client.values import history as values
-from raftnet.client.workers.pool import WorkerPool, history
 from raftnet.wire import envelope
 from raftnet.wire.frames import Kind
+from raftnet.workers.pool import WorkerPool, history
 from tests.client.fakenode import _Connection
 from tests.history import orders
 from tests.history.records import found_ids, found_records, stored
@@ -106,7 +106,7 @@ class FunctionTest(PoolCase):
             self.assertEqual(self.client.kv_get(key).expires_ms - self.cluster._now_ms(), 7_200_000)
 
     def test_all_pools_share_the_size_limit(self):
-        self.enterContext(mock.patch("raftnet.client.workers.pool.SIZE_MIN", 0))
+        self.enterContext(mock.patch("raftnet.workers.pool.SIZE_MIN", 0))
         chance = random.Random(1)
 
         def enqueue():

@@ -18,12 +18,12 @@ from raftnet.client.values.figureupdates import (
 )
 from raftnet.client.values.poolfigures import Figures, decode
 from raftnet.client.values.receipts import LeasedMessage
-from raftnet.client.workers.core.core import PoolCore
-from raftnet.client.workers.core.jobs import FINISHED, RUNNING, Job, Settings, Worker
-from raftnet.client.workers.pool.publishing import Publisher
 from raftnet.errors import ErrorCode, RefusedError
 from raftnet.report import taskviews
 from raftnet.wire.queueresults import Outcome
+from raftnet.workers.core.core import PoolCore
+from raftnet.workers.core.jobs import FINISHED, RUNNING, Job, Settings, Worker
+from raftnet.workers.pool.publishing import Publisher
 
 
 class FiguresCase(unittest.IsolatedAsyncioTestCase):

@@ -10,11 +10,11 @@ from unittest import mock
 
 from raftnet.client import AsyncClient, Client, ErrorCode, RefusedError
 from raftnet.client.calls import consuming, leases
-from raftnet.client.workers.core import batching, core, leasing, stalls
-from raftnet.client.workers.core.jobs import READY
-from raftnet.client.workers.pool.cluster import Cluster
-from raftnet.client.workers.pool.combined import Combined
 from raftnet.wire.queuecommands import Setting
+from raftnet.workers.core import batching, core, leasing, stalls
+from raftnet.workers.core.jobs import READY
+from raftnet.workers.pool.cluster import Cluster
+from raftnet.workers.pool.combined import Combined
 from tests.sharding.stores import WAIT_S, StoreCase, store_of
 from tests.support import forks
 from tests.workers.pools import LIMIT_S, PoolCase

@@ -8,7 +8,7 @@ import traceback
 from django.db import connection, models, transaction
 
 from raftnet import Cancelled, SoftTimeLimit
-from raftnet.client.workers import callbacks
+from raftnet.workers.job import callbacks
 from tests.tasks.databasetasks import app, import_row, mail
 
 callbacks._PATIENCE_S = 600  # so that no result depends on the speed of the machine

@@ -20,10 +20,10 @@ from django.dispatch import Signal
 from sqlalchemy import orm
 
 from raftnet import Cancelled, SoftTimeLimit
-from raftnet.client.workers import callbacks
-from raftnet.client.workers.attempts import Cause
-from raftnet.client.workers.control import Control
-from raftnet.client.workers.interrupting import SIGNAL, Interrupter, interruptibly
+from raftnet.workers.attempts import Cause
+from raftnet.workers.job import callbacks
+from raftnet.workers.job.control import Control
+from raftnet.workers.job.interrupting import SIGNAL, Interrupter, interruptibly
 
 settings.configure(
     DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}

@@ -9,11 +9,11 @@ from contextvars import copy_context
 from unittest import mock
 
 from raftnet.client import NoAnswerError
-from raftnet.client.workers import reporting
-from raftnet.client.workers.pool.sweeping import Sweeping
-from raftnet.client.workers.reporting import Phase, Report
 from raftnet.tasks import agather, current, gather, report, sleep, step
 from raftnet.tasks.connection import Connection
+from raftnet.workers.job import reporting
+from raftnet.workers.job.reporting import Phase, Report
+from raftnet.workers.pool.sweeping import Sweeping
 from tests.tasks import test_app
 from tests.workers.pools import PoolCase
 

@@ -5,7 +5,6 @@ import contextlib
 import json
 
 from raftnet.client import JobError, RefusedError, Reject, Retry
-from raftnet.client.workers.attempts import Cause
 from raftnet.tasks import (
     TaskError,
     agather,
@@ -20,6 +19,7 @@ from raftnet.tasks import (
 )
 from raftnet.tasks.steps import running
 from raftnet.wire.reservedkeys import JobKeys
+from raftnet.workers.attempts import Cause
 from tests.tasks.test_app import AppCase
 
 

@@ -6,9 +6,9 @@ import dataclasses
 import itertools
 from unittest import mock
 
-from raftnet.client.workers.control import Control
 from raftnet.tasks import Retry, TaskError, current, gather, sleep, then, tracing
 from raftnet.tasks.delivery import unique
+from raftnet.workers.job.control import Control
 from tests.tasks.test_app import TRACE, AppCase
 
 

@@ -11,7 +11,6 @@ import unittest
 from pathlib import Path
 
 from raftnet.client import Client
-from raftnet.client.workers.channel import OTHER_VERSION
 from raftnet.wire.operations import SERVED_SINCE
 from tests.support import forks, launch
 from tests.upgrade import programs
@@ -90,13 +89,11 @@ class OldNodesTest(OlderCase):
         self.assertRegex(done.stderr, r"\A.*upgrade raftnet on all nodes.*\n\Z")
 
 
-@programs.for_each([programs.VERSION_5, programs.VERSION_0_2_0])
+@programs.for_each([programs.VERSION_0_2_0, programs.LAST_RELEASE])
 class OldPoolTest(OlderCase):
-    def test_todays_worker_says_to_restart_it(self):
-        cluster = self.enterContext(LocalCluster(1, status_s=WAIT_S)).start(WAIT_S)
-        queue = self.enterContext(Client(cluster.addresses, WAIT_S)).queue("jobs")
-        Path(self.old, "jobs.py").write_text("def handle(message): pass\n")
-        log = Path(self.old, "pool.log")
+    """An old pool cannot start today's workers, because their module has another name."""
+
+    def start_pool(self, cluster, log):
         words = ("work", "jobs:handle", "-q", "jobs", "--processes", "1", "--max-jobs", "1")
         with log.open("w") as output:
             pool = subprocess.Popen(
@@ -107,12 +104,29 @@ class OldPoolTest(OlderCase):
             )
         self.enterContext(pool)
         self.addCleanup(pool.kill)
+        return pool
+
+    def test_it_loses_no_job_if_its_files_are_replaced(self):
+        cluster = self.enterContext(LocalCluster(1, status_s=WAIT_S)).start(WAIT_S)
+        client = self.enterContext(Client(cluster.addresses, WAIT_S))
+        queue, done = client.queue("jobs"), client.queue("done")
+        Path(self.old, "jobs.py").write_text(
+            'def handle(message): message.client.queue("done").enqueue(message.data)\n'
+        )
+        log = Path(self.old, "pool.log")
+        old_pool = self.start_pool(cluster, log)
         wait_until(lambda: queue.describe().waiting, WAIT_S, "the pool waits for a job")
 
         programs.put_todays(self.old)
-        queue.enqueue("the last job of the old worker")
-        wait_until(lambda: OTHER_VERSION in log.read_text(), WAIT_S, "the worker has answered")
-        self.assertNotIn("Traceback", log.read_text())
+        queue.enqueue_batch(["by the old worker", "after the restart"])
+        wait_until(lambda: "cannot restart a worker" in log.read_text(), WAIT_S, "the pool warns")
+        old_pool.terminate()
+        self.assertEqual(old_pool.wait(WAIT_S), 0)
+
+        self.start_pool(cluster, log)
+        wait_until(lambda: queue.size().messages == 0, WAIT_S, "the new pool has finished")
+        texts = [message.text for message in done.dequeue_many(10)]
+        self.assertEqual(texts, ["by the old worker", "after the restart"])
 
 
 if __name__ == "__main__":

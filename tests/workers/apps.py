@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 
 from raftnet.client import ErrorCode, RefusedError
 from raftnet.client.core.endpoint import endpoint_of
-from raftnet.client.workers.application import Application
-from raftnet.client.workers.attempts import Policy
+from raftnet.workers.application import Application
+from raftnet.workers.attempts import Policy
 
 if TYPE_CHECKING:
     from raftnet import LeasedMessage

@@ -5,14 +5,14 @@ import functools
 from unittest import mock
 
 from raftnet.client.values.endings import ACK
-from raftnet.client.workers.core.actions import Extend
-from raftnet.client.workers.core.core import PoolCore
-from raftnet.client.workers.core.jobs import READY, Settings
-from raftnet.client.workers.pool.broker import Broker
-from raftnet.client.workers.pool.cluster import Cluster
 from raftnet.wire.commands import split_commands
 from raftnet.wire.operations import Operation
 from raftnet.wire.requests import REQUEST_HEAD_BYTES
+from raftnet.workers.core.actions import Extend
+from raftnet.workers.core.core import PoolCore
+from raftnet.workers.core.jobs import READY, Settings
+from raftnet.workers.pool.broker import Broker
+from raftnet.workers.pool.cluster import Cluster
 from tests.workers.pools import LIMIT_S, PoolCase
 
 

@@ -4,8 +4,8 @@ import asyncio
 import contextlib
 import threading
 
-from raftnet.client.workers.attempts import Cause, ending_of
 from raftnet.tasks import App, Retry, current, sleep, step
+from raftnet.workers.attempts import Cause, ending_of
 from tools.processes import wait_until
 
 app = App("jobs")

@@ -11,8 +11,8 @@ from unittest import mock
 
 from raftnet.client import Client, ErrorCode, RefusedError
 from raftnet.client.admin import shards
-from raftnet.client.workers.core import polling
-from raftnet.client.workers.pool import cluster as connection
+from raftnet.workers.core import polling
+from raftnet.workers.pool import cluster as connection
 from tests.sharding.stores import clusters_of, store_of
 from tests.support import timelimits
 from tests.support.secretfiles import secret_file

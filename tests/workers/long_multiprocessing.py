@@ -9,7 +9,7 @@ import os
 import signal
 from unittest import mock
 
-from raftnet.client.workers.core import stopping
+from raftnet.workers.core import stopping
 from tests.cli.commandlines import ROOT
 from tests.workers.pools import LIMIT_S, ProgramCase
 from tests.workers.test_multiprocessing import RenderCase, linux

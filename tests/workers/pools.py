@@ -10,7 +10,7 @@ from concurrent.futures import Future
 from pathlib import Path
 
 from raftnet.client import Client
-from raftnet.client.workers.pool import WorkerPool
+from raftnet.workers.pool import WorkerPool
 from tests.cli.commandlines import ROOT, CommandLineCase
 from tests.client.clustertime import ClusterTime
 from tools.processes import wait_until

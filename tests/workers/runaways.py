@@ -11,7 +11,6 @@ import sys
 import threading
 import time
 
-from raftnet.client.workers.interrupting import SIGNAL
 from raftnet.tasks import (
     App,
     Cancelled,
@@ -24,6 +23,7 @@ from raftnet.tasks import (
     step,
 )
 from raftnet.tasks.steps import running
+from raftnet.workers.job.interrupting import SIGNAL
 
 app = App("jobs")
 SLEEPER = [sys.executable, "-c", "import time; time.sleep(600)"]

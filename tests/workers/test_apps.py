@@ -9,8 +9,8 @@ import unittest
 from unittest import mock
 
 from raftnet.client import Client, ErrorCode, MalformedError
-from raftnet.client.workers.core import stopping
 from raftnet.security.secret import read_secret
+from raftnet.workers.core import stopping
 from tests.client import faketls
 from tests.client.fakenode import FakeCluster, Refuse
 from tests.support.secretfiles import secret_file

@@ -4,8 +4,8 @@ import sys
 import unittest
 from unittest import mock
 
-from raftnet.client.workers.attempts import Cause
-from raftnet.client.workers.core import stopping
+from raftnet.workers.attempts import Cause
+from raftnet.workers.core import stopping
 from tests.thorough import only_thorough
 from tests.workers.pools import LIMIT_S, PoolCase
 

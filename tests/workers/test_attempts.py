@@ -3,7 +3,7 @@
 import unittest
 
 from raftnet.client import ErrorCode, RefusedError, Reject, Retry, SoftTimeLimit
-from raftnet.client.workers.attempts import Cause, Policy, ending_of
+from raftnet.workers.attempts import Cause, Policy, ending_of
 
 BACKOFF, AT_ONCE, DEAD, FREE = ("nack", None), ("nack", 0), ("reject", 0), ("release", 0)
 # The cause, the exception, the ending, and the ending after the last retry if that differs.

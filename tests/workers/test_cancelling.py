@@ -8,8 +8,8 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
-from raftnet.client.workers.core import polling
-from raftnet.client.workers.core.core import PoolCore
+from raftnet.workers.core import polling
+from raftnet.workers.core.core import PoolCore
 from tests.support import timelimits
 from tests.workers import runaways
 from tests.workers.pools import LIMIT_S, PoolCase, is_running

@@ -8,13 +8,13 @@ from unittest import mock
 from raftnet.client import LeasedMessage
 from raftnet.client.values.endings import Ending, checked_ending
 from raftnet.client.values.poolfigures import UNKNOWN, decode
-from raftnet.client.workers.attempts import Cause
-from raftnet.client.workers.control import Control
-from raftnet.client.workers.core.core import PoolCore
-from raftnet.client.workers.core.jobs import READY, Job, Settings, Worker
-from raftnet.client.workers.pool.outcomes import outcome_of
 from raftnet.wire.queueresults import Outcome
 from raftnet.wire.surveys import POOL_FOLDER
+from raftnet.workers.attempts import Cause
+from raftnet.workers.core.core import PoolCore
+from raftnet.workers.core.jobs import READY, Job, Settings, Worker
+from raftnet.workers.job.control import Control
+from raftnet.workers.pool.outcomes import outcome_of
 from tests.workers import causetasks as tasks
 from tests.workers.pools import LIMIT_S, PoolCase
 

@@ -8,11 +8,11 @@ from unittest import mock
 from raftnet.client import LeasedMessage, Outcome
 from raftnet.client.values.endings import Ending
 from raftnet.client.values.results import JobResult
-from raftnet.client.workers.attempts import Cause
-from raftnet.client.workers.core import batching
-from raftnet.client.workers.core.actions import Extend, Lease, Order, Settle
-from raftnet.client.workers.core.core import PoolCore
-from raftnet.client.workers.core.jobs import READY, Job, Settings, Worker
+from raftnet.workers.attempts import Cause
+from raftnet.workers.core import batching
+from raftnet.workers.core.actions import Extend, Lease, Order, Settle
+from raftnet.workers.core.core import PoolCore
+from raftnet.workers.core.jobs import READY, Job, Settings, Worker
 
 RETRY = Ending("nack", 60.0, "failed")
 

@@ -4,12 +4,12 @@ import asyncio
 from unittest import mock
 
 from raftnet.client import Client
-from raftnet.client.workers.core.actions import Extend
-from raftnet.client.workers.core.core import PoolCore
-from raftnet.client.workers.core.jobs import READY, Job, Settings
-from raftnet.client.workers.pool.broker import Broker
-from raftnet.client.workers.pool.cluster import Cluster
 from raftnet.wire.operations import Operation
+from raftnet.workers.core.actions import Extend
+from raftnet.workers.core.core import PoolCore
+from raftnet.workers.core.jobs import READY, Job, Settings
+from raftnet.workers.pool.broker import Broker
+from raftnet.workers.pool.cluster import Cluster
 from tests.client.failingleader import SHORT_TIMEOUT_S, FailingLeaderCase
 from tests.workers.test_core import CoreCase
 

@@ -9,10 +9,10 @@ from unittest import mock
 
 from raftnet.client import LeasedMessage
 from raftnet.client.core.endpoint import Endpoint
-from raftnet.client.workers.channel import VERSION, Program, Startup
-from raftnet.client.workers.core.jobs import READY, Job, Settings
-from raftnet.client.workers.pool.driver import Driver
-from raftnet.client.workers.pool.process import WorkerProcess
+from raftnet.workers.channel import VERSION, Program, Startup
+from raftnet.workers.core.jobs import READY, Job, Settings
+from raftnet.workers.pool.driver import Driver
+from raftnet.workers.pool.process import WorkerProcess
 from tools.processes import wait_until
 
 

@@ -6,8 +6,8 @@ import threading
 import unittest
 from unittest import mock
 
-from raftnet.client.workers import forwarding
-from raftnet.client.workers.pool import log
+from raftnet.workers import forwarding
+from raftnet.workers.pool import log
 from tests.cli.commandlines import ROOT
 from tests.thorough import only_thorough
 from tests.workers.pools import LIMIT_S, ProgramCase

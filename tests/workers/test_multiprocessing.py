@@ -6,8 +6,8 @@ import sys
 import unittest
 from unittest import mock
 
-from raftnet.client.workers.core import stopping
-from raftnet.client.workers.core.jobs import RUNNING
+from raftnet.workers.core import stopping
+from raftnet.workers.core.jobs import RUNNING
 from tests.workers import renderers
 from tests.workers.pools import is_running
 from tests.workers.test_cancelling import StopCase

@@ -3,11 +3,11 @@
 from unittest import mock
 
 from raftnet.client import LeasedMessage
-from raftnet.client.workers.core import polling
-from raftnet.client.workers.core.actions import Order
-from raftnet.client.workers.core.jobs import READY, Job
-from raftnet.client.workers.core.suspects import DRAIN_S
-from raftnet.client.workers.pool import outcomes, polls, publishing
+from raftnet.workers.core import polling
+from raftnet.workers.core.actions import Order
+from raftnet.workers.core.jobs import READY, Job
+from raftnet.workers.core.suspects import DRAIN_S
+from raftnet.workers.pool import outcomes, polls, publishing
 from tests.workers.pools import LIMIT_S, is_running
 from tests.workers.test_cancelling import StopCase, needs_signals
 from tests.workers.test_core import CoreCase

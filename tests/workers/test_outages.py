@@ -7,10 +7,10 @@ from unittest import mock
 
 from raftnet.client import Client, NoAnswerError
 from raftnet.client.admin import shards
-from raftnet.client.workers import outages
-from raftnet.client.workers.attempts import Cause
 from raftnet.tasks import App, step, then
 from raftnet.tasks.steps import running
+from raftnet.workers.attempts import Cause
+from raftnet.workers.job import outages
 from tests.client.fakenode import SILENT_AFTER, SILENT_BEFORE
 from tests.sharding.stores import WAIT_S, store_of
 from tests.workers.pools import PoolCase

@@ -14,8 +14,8 @@ from unittest import mock
 
 from raftnet.client import ErrorCode, MalformedError, RefusedError
 from raftnet.client.calls import leases
-from raftnet.client.workers.pool import log
-from raftnet.client.workers.pool.cluster import Cluster
+from raftnet.workers.pool import log
+from raftnet.workers.pool.cluster import Cluster
 from tests.client.fakenode import SILENT_AFTER, SILENT_BEFORE, Refuse
 from tests.workers import jobs
 from tests.workers.pools import LIMIT_S, PoolCase
@@ -241,7 +241,7 @@ class PrintedLog(PoolCase):
                 "mqclient: stopped; jobs completed: 1",
             ),
         )
-        self.assertNotIn("raftnet/client", "".join(trace))
+        self.assertNotRegex("".join(trace), "raftnet/(client|workers)")
 
     def test_inspect_escapes_the_reason_on_a_terminal(self):
         self.queue.enqueue("job")

@@ -13,9 +13,9 @@ from collections.abc import Callable
 from unittest import mock
 
 from raftnet.client import Client, Description, MalformedError
-from raftnet.client.workers import functions
-from raftnet.client.workers.pool import orphans
 from raftnet.wire.operations import Operation
+from raftnet.workers import functions
+from raftnet.workers.pool import orphans
 from tests.cli.commandlines import ROOT, CommandLineCase
 from tests.client.clustertime import ClusterTime
 from tests.thorough import only_thorough

@@ -9,11 +9,11 @@ from types import SimpleNamespace
 from unittest import mock
 
 from raftnet.client import LeasedMessage, MalformedError, Outcome
-from raftnet.client.workers.channel import Usage
-from raftnet.client.workers.core.actions import Describe, Lease, Order, Requeue, Settle
-from raftnet.client.workers.core.core import PoolCore
-from raftnet.client.workers.core.jobs import EARLY, Settings, Worker
-from raftnet.client.workers.pool import advice
+from raftnet.workers.channel import Usage
+from raftnet.workers.core.actions import Describe, Lease, Order, Requeue, Settle
+from raftnet.workers.core.core import PoolCore
+from raftnet.workers.core.jobs import EARLY, Settings, Worker
+from raftnet.workers.pool import advice
 from tests.workers.brokers import BrokerCase
 from tests.workers.seeded.network import Clock
 

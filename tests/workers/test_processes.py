@@ -12,8 +12,8 @@ import zipapp
 from unittest import mock
 
 from raftnet.client import MalformedError, RaftnetError
-from raftnet.client.workers import channel, functions
-from raftnet.client.workers.pool import supervisor
+from raftnet.workers import channel, functions
+from raftnet.workers.pool import supervisor
 from tests.cli.commandlines import ROOT
 from tests.thorough import only_thorough
 from tests.workers import jobs, needs_setup

@@ -3,9 +3,9 @@
 import unittest
 from unittest import mock
 
-from raftnet.client.workers.core import fullness, leasing
-from raftnet.client.workers.pool import broker
-from raftnet.client.workers.pool.cluster import Cluster
+from raftnet.workers.core import fullness, leasing
+from raftnet.workers.pool import broker
+from raftnet.workers.pool.cluster import Cluster
 from tests.workers import jobs
 from tests.workers.pools import LIMIT_S, PoolCase
 

@@ -9,9 +9,9 @@ from pathlib import Path
 from unittest import mock
 
 from raftnet.client import MalformedError, NoAnswerError
-from raftnet.client.workers import pool
-from raftnet.client.workers.pool.cluster import Cluster
-from raftnet.client.workers.usercode import is_user_code
+from raftnet.workers import pool
+from raftnet.workers.pool.cluster import Cluster
+from raftnet.workers.usercode import is_user_code
 from tests.cli.commandlines import ROOT
 from tests.workers.pools import LIMIT_S, ProgramCase
 

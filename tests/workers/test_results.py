@@ -7,8 +7,8 @@ from unittest import mock
 from raftnet.client import ErrorCode
 from raftnet.client.calls import leases
 from raftnet.client.values.results import JobResult
-from raftnet.client.workers.pool.cluster import Cluster
 from raftnet.wire.queueresults import Outcome
+from raftnet.workers.pool.cluster import Cluster
 from tests.client.fakenode import SILENT_AFTER, SILENT_BEFORE, Refuse
 from tests.thorough import only_thorough
 from tests.workers.brokers import BrokerCase

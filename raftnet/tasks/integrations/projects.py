@@ -17,8 +17,8 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import module_has_submodule
 
-from raftnet.client.workers.searchedfolders import report_search
-from raftnet.client.workers.usercode import load_lazy_modules
+from raftnet.workers.searchedfolders import report_search
+from raftnet.workers.usercode import load_lazy_modules
 
 
 def is_ready() -> bool:

@@ -5,12 +5,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from raftnet.client.workers.attempts import DEFAULT_POLICY, Policy
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.headers import Source
 from raftnet.tasks.running.hooks import Hook
 from raftnet.tasks.runningjob import RunningJob
 from raftnet.tasks.serialization.signatures import Signature
+from raftnet.workers.attempts import DEFAULT_POLICY, Policy
 
 
 @dataclass(frozen=True)

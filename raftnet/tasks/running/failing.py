@@ -1,6 +1,6 @@
 """Ends a run that has raised an exception: its job is retried, released or made a dead letter.
 
-The job's Control (client/workers/control.py) decides between these. This module first tells it
+The job's Control (workers/job/control.py) decides between these. This module first tells it
 which attempts count. Usually the pool then settles the message.
 """
 
@@ -9,12 +9,12 @@ import contextlib
 from raftnet.client import Outcome, RaftnetError
 from raftnet.client.values.endings import Ending
 from raftnet.client.values.receipts import settle
-from raftnet.client.workers import failures
-from raftnet.client.workers.attempts import Cause
 from raftnet.tasks.running import forgiving, retrying
 from raftnet.tasks.workflows import children, settling
 from raftnet.tasks.workflows.checkpoints import Checkpoints
 from raftnet.tasks.workflows.events import Inbox
+from raftnet.workers import failures
+from raftnet.workers.attempts import Cause
 
 
 def record_failure(

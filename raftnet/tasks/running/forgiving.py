@@ -1,6 +1,6 @@
 """The attempts that use none of a task's `retries`, and do not lengthen its backoff.
 
-The nodes count every failed delivery, and client/workers/attempts.py decides from that count
+The nodes count every failed delivery, and workers/attempts.py decides from that count
 whether a job is retried. But a Retry must use no retry. A workflow's count also starts again with
 each stored step, and omits the attempts that a shutdown has ended. The worker stores the number of
 these *forgiven* attempts beside the job's steps, and then applies the queue's backoff itself.
@@ -10,7 +10,6 @@ import contextlib
 
 from raftnet.client import LeasedMessage, RaftnetError
 from raftnet.client.values.endings import ending_after, is_request
-from raftnet.client.workers.attempts import Policy
 from raftnet.tasks.running.retrying import backoff_s
 from raftnet.tasks.workflows.checkpoints import (
     FORGIVEN,
@@ -18,6 +17,7 @@ from raftnet.tasks.workflows.checkpoints import (
     Checkpoints,
     Leaving,
 )
+from raftnet.workers.attempts import Policy
 
 
 def forgive_this_attempt(store: Checkpoints) -> None:

@@ -35,12 +35,12 @@ from raftnet.client.values.storedsteps import (
     unread_results,
     update,
 )
-from raftnet.client.workers import outages
-from raftnet.client.workers.attempts import Cause
-from raftnet.client.workers.control import control_of
 from raftnet.tasks.calls import OPERATIONS_MAX, Operation
 from raftnet.tasks.workflows.parts import Writer, put
 from raftnet.wire.reservedkeys import JobKeys
+from raftnet.workers.attempts import Cause
+from raftnet.workers.job import outages
+from raftnet.workers.job.control import control_of
 
 DAY_S = 86_400
 DELAY_MAX_S = 30 * DAY_S  # the longest delay of a message

@@ -52,7 +52,7 @@ def succeed(store: Checkpoints, inbox: Inbox, operations: list[Operation]) -> li
 
     `operations` includes the ack. The same transaction deletes the job's keys. If this run has not
     read them, there are too many, or events keep arriving, the pool deletes them later
-    (client/workers/pool/sweeping.py)."""
+    (workers/pool/sweeping.py)."""
     if not store.is_used:
         return store.execute(operations)
 

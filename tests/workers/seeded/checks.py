@@ -2,8 +2,8 @@
 
 from collections import Counter
 
-from raftnet.client.workers.attempts import CRASH, Cause
-from raftnet.client.workers.core.actions import Order, Requeue, Settle
+from raftnet.workers.attempts import CRASH, Cause
+from raftnet.workers.core.actions import Order, Requeue, Settle
 
 
 class Checks:

@@ -9,12 +9,12 @@ import types
 from raftnet.client import EntryKind
 from raftnet.client.calls import returns
 from raftnet.client.calls.steps import Command, follow, result_of
-from raftnet.client.workers.pool.combined import Combined
 from raftnet.errors import NoAnswerError
 from raftnet.raft.entry import encode_entry
 from raftnet.tasks.testing.memory import MemoryClient
 from raftnet.wire import commands, requests
 from raftnet.wire.commands import Status
+from raftnet.workers.pool.combined import Combined
 
 
 class Clock:

@@ -3,18 +3,11 @@
 import functools
 import math
 
-from raftnet.client.workers.attempts import CRASH
-from raftnet.client.workers.core.actions import (
-    Cancel,
-    Describe,
-    EndWaits,
-    Lease,
-    Order,
-    Poll,
-)
-from raftnet.client.workers.core.core import PoolCore
-from raftnet.client.workers.core.jobs import Settings
-from raftnet.client.workers.pool.broker import Broker
+from raftnet.workers.attempts import CRASH
+from raftnet.workers.core.actions import Cancel, Describe, EndWaits, Lease, Order, Poll
+from raftnet.workers.core.core import PoolCore
+from raftnet.workers.core.jobs import Settings
+from raftnet.workers.pool.broker import Broker
 from tests.workers.seeded.network import Network
 from tests.workers.seeded.workers import Process
 

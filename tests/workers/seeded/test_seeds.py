@@ -5,12 +5,12 @@ import textwrap
 import unittest
 from unittest import mock
 
-from raftnet.client.workers.core.batching import Batching
-from raftnet.client.workers.core.core import PoolCore
-from raftnet.client.workers.core.leasing import Leasing
-from raftnet.client.workers.core.polling import Polling
-from raftnet.client.workers.core.stopping import Stopping
-from raftnet.client.workers.core.suspects import Suspects
+from raftnet.workers.core.batching import Batching
+from raftnet.workers.core.core import PoolCore
+from raftnet.workers.core.leasing import Leasing
+from raftnet.workers.core.polling import Polling
+from raftnet.workers.core.stopping import Stopping
+from raftnet.workers.core.suspects import Suspects
 from tests.thorough import only_thorough, runs
 from tests.workers.seeded.long_seeds import run
 

@@ -3,8 +3,8 @@
 from raftnet.client import Reject, Retry
 from raftnet.client.values.endings import ACK
 from raftnet.client.values.results import JobResult
-from raftnet.client.workers.attempts import Cause, ending_of
-from raftnet.client.workers.core.jobs import Worker
+from raftnet.workers.attempts import Cause, ending_of
+from raftnet.workers.core.jobs import Worker
 
 FATES = (
     ["return"] * 8

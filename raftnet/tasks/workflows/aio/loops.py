@@ -10,12 +10,12 @@ import threading
 from collections.abc import Awaitable
 from typing import Any
 
-from raftnet.client.workers.asyncstop import AsyncStop
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.workflows.aio.branches import Branches, current_branches
 from raftnet.tasks.workflows.aio.scheduler import Scheduler
 from raftnet.tasks.workflows.events import Inbox
 from raftnet.tasks.workflows.runstate import RunState
+from raftnet.workers.job.asyncstop import AsyncStop
 
 
 class Loops:
