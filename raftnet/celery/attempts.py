@@ -14,7 +14,7 @@ from weakref import WeakValueDictionary
 from raftnet.celery import failures, outcomes
 from raftnet.celery.outcomes import Outcome
 from raftnet.client import LeasedMessage
-from raftnet.client.figures.queuefigures import RunningJob
+from raftnet.workers.activity.figures.queuefigures import RunningJob
 
 _NAME_CHARACTERS_MAX = 255
 

@@ -19,8 +19,11 @@ from raftnet.celery.attempts import Attempts, EndedAttempt
 from raftnet.celery.cluster import Cluster
 from raftnet.client import RaftnetError
 from raftnet.client.core.process import halt_if_forked, this_process
-from raftnet.client.figures.keys import KeyIds
-from raftnet.client.figures.queuefigures import (
+from raftnet.client.running import shard_of
+from raftnet.client.values.receipts import default_consumer
+from raftnet.workers.activity.figures.keys import KeyIds
+from raftnet.workers.activity.figures.poolfigures import UNKNOWN
+from raftnet.workers.activity.figures.queuefigures import (
     CHANGED_S,
     LAST_WRITE_S,
     QueueFigures,
@@ -29,10 +32,7 @@ from raftnet.client.figures.queuefigures import (
     can_have_figures,
     take_write,
 )
-from raftnet.client.figures.tally import Failure
-from raftnet.client.running import shard_of
-from raftnet.client.values.poolfigures import UNKNOWN
-from raftnet.client.values.receipts import default_consumer
+from raftnet.workers.activity.figures.tally import Failure
 
 
 class Publisher:

@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 
 from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceeded
 
-from raftnet.client.figures.tally import REASON_CHARACTERS_MAX, RETRY_AFTER_ERROR
 from raftnet.client.values.endings import reason_of
+from raftnet.workers.activity.figures.tally import REASON_CHARACTERS_MAX, RETRY_AFTER_ERROR
 
 _CHAINING = re.compile(
     r"^(?:During handling of the above exception"
@@ -25,7 +25,7 @@ _FILE_CHARACTERS_MAX = 80
 
 
 class Outcome(NamedTuple):
-    """`name` is an outcome as in client/figures/tally.py. Only a failure has a `reason`."""
+    """`name` is an outcome of the figures (tally.py). Only a failure has a `reason`."""
 
     name: str
     reason: str = ""

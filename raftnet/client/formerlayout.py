@@ -5,10 +5,11 @@ import sys
 from types import ModuleType
 
 _PRESENT_NAMES = {
-    "operations": "values.messages",
-    "receipts": "values.receipts",
-    "backup": "admin.backup",
-    "changes": "admin.changes",
+    "operations": "raftnet.client.values.messages",
+    "receipts": "raftnet.client.values.receipts",
+    "backup": "raftnet.client.admin.backup",
+    "changes": "raftnet.client.admin.changes",
+    "values.poolfigures": "raftnet.workers.activity.figures.poolfigures",  # App.workers()
 }
 
 
@@ -16,7 +17,7 @@ def add_former_names() -> None:
     """Make former names such as `raftnet.client.operations` importable. This does not load the
     present modules, which a short command may not need."""
     for former, present in _PRESENT_NAMES.items():
-        module = _forwarding_module(f"raftnet.client.{former}", f"raftnet.client.{present}")
+        module = _forwarding_module(f"raftnet.client.{former}", present)
         sys.modules[module.__name__] = module
 
 

@@ -8,7 +8,7 @@ the others counts before anybody else's.
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from raftnet.client.values.poolfigures import Figures
+from raftnet.workers.activity.figures.poolfigures import Figures
 from raftnet.raft.membership import quorum
 from raftnet.report.backlogs import Backlogs
 from raftnet.report.rollcall import hears_a_quorum

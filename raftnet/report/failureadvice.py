@@ -9,9 +9,9 @@ of the recent attempts have failed. `option` is the command-line option that sel
 import re
 
 from raftnet.client.values.checks import to_bytes
-from raftnet.client.values.poolfigures import UNKNOWN, Figures, TaskFigures, failing
-from raftnet.client.values.tracebacks import failure_in
 from raftnet.input.shellwords import queue_option, shell_word
+from raftnet.workers.activity.figures.poolfigures import UNKNOWN, Figures, TaskFigures, failing
+from raftnet.workers.activity.tracebacks import failure_in
 
 _RECENT_S = 900  # a task that has run within this time would be stopped by a pause
 _JOBS_MIN = 3  # if fewer jobs have caused the latest failures, their arguments may be bad

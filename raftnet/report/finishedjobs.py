@@ -4,13 +4,13 @@ A queue's *history* has a *record* for each finished job, if its worker pools ke
 of a workflow also lists the workflow's *steps*.
 """
 
-from raftnet.client.calls.historysearch import Period
-from raftnet.client.values.history import MESSAGE_BYTES, Record
-from raftnet.client.values.searchtext import as_bytes
+from raftnet.input.searchtext import as_bytes
 from raftnet.report.jobtexts import Step
 from raftnet.report.jsonforms import Object, printable, text_object
 from raftnet.report.statusview import duration
 from raftnet.report.storedcalls import stored_call
+from raftnet.workers.activity.history.records import MESSAGE_BYTES, Record
+from raftnet.workers.activity.history.search import Period
 
 STATUS_TEXTS = {
     "done": "is done",

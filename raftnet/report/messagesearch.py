@@ -1,6 +1,6 @@
 """Searches a queue's messages for a text as people see it, for `inspect` and the dashboard.
 
-client/values/searchtext.py has the rule, and explains *sieves*. The node lists the *candidates*,
+input/searchtext.py has the rule, and explains *sieves*. The node lists the *candidates*,
 which pass one sieve, and the rule is applied to them here. Listing a candidate costs about 20 times
 as much as skipping a message, so a search changes to another sieve if too many pass in vain.
 """
@@ -12,7 +12,7 @@ from raftnet.client.calls.messages import listing, read_page
 from raftnet.client.calls.steps import Steps
 from raftnet.client.running import perform
 from raftnet.client.values.checks import queue_name
-from raftnet.client.values.searchtext import SearchText, Sieve, passes
+from raftnet.input.searchtext import SearchText, Sieve, passes
 from raftnet.limits import MachineConfig
 from raftnet.report.storedcalls import call_text
 from raftnet.wire.fields import TEXT_BYTES_MAX

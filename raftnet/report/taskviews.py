@@ -14,19 +14,8 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from raftnet.client.calls import messages
-from raftnet.client.calls.jobdetails import progress_of
 from raftnet.client.calls.steps import Steps
 from raftnet.client.values.checks import to_bytes
-from raftnet.client.values.poolfigures import (
-    FUNCTION,
-    OUTCOMES,
-    UNKNOWN,
-    WINDOW_S,
-    Figures,
-    Period,
-    TaskFigures,
-    failing,
-)
 from raftnet.errors import RefusedError
 from raftnet.report.clusterview import ClusterView, Finding
 from raftnet.report.failureadvice import failure_advice
@@ -37,6 +26,17 @@ from raftnet.report.statusview import duration
 from raftnet.report.storedcalls import CALL_BYTES, stored_call
 from raftnet.wire.listings import Listed
 from raftnet.wire.reservedkeys import JobKeys
+from raftnet.workers.activity.figures.poolfigures import (
+    FUNCTION,
+    OUTCOMES,
+    UNKNOWN,
+    WINDOW_S,
+    Figures,
+    Period,
+    TaskFigures,
+    failing,
+)
+from raftnet.workers.activity.jobdetails import progress_of
 
 _FAILURES_MAX = 5  # the most failures that are reported
 _PREFETCHED = 100  # leased messages to list in each queue, beyond the number of running jobs

@@ -6,6 +6,7 @@ A *job* is the call of that function for one message.
     pool/       the pool's own process, which runs none of the user's code
     worker/     a worker process, which runs the jobs
     job/        stopping one running job, and its requests during an outage
+    activity/   what workers record about jobs, and how it is read
 
 The files at this level are shared by the pool, its workers and raftnet.tasks.
 docs/internals/worker-pools.md (Worker pools) has the design.

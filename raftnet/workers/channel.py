@@ -34,9 +34,9 @@ from typing import Any, NamedTuple
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.process import this_process
 from raftnet.client.values.endings import Ending
-from raftnet.client.values.history import Step
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.wire.queueresults import Outcome
+from raftnet.workers.activity.history.records import Step
 from raftnet.workers.attempts import Cause
 
 # A pool starts the workers of the installed raftnet, which may have changed since its own start.

@@ -21,7 +21,6 @@ from unittest import mock
 from raftnet import App
 from raftnet.cli.commandline import main
 from raftnet.client import Client
-from raftnet.client.values.poolfigures import Figures
 from raftnet.localcluster.processes import ROOT, LocalCluster, NodeProcess, free_ports, wait_until
 from raftnet.report import backlogs, shardfindings, why
 from raftnet.report.clusterview import ClusterView, Look
@@ -29,6 +28,7 @@ from raftnet.tasks.connection import Connection
 from raftnet.tasks.delivery import oncommit
 from raftnet.wire.memory import MemoryUse
 from raftnet.wire.statistics import Limit
+from raftnet.workers.activity.figures.poolfigures import Figures
 from tests.cli.quotedadvice import commands_in, fits, templates
 from tests.sharding.stores import store_of
 from tests.support import forks, launch

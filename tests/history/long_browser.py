@@ -6,7 +6,7 @@ With RAFTNET_PICTURES=FOLDER, it saves a screenshot of each view at two widths.
 import time
 import unittest
 
-from raftnet.client.values.history import MESSAGE_BYTES
+from raftnet.workers.activity.history.records import MESSAGE_BYTES
 from tests.history import orders
 from tests.history.records import append, record
 from tests.oncall.cases import BrowserShopCase

@@ -7,7 +7,7 @@ import time
 import unittest
 
 from raftnet.client import Client
-from raftnet.client.values.history import size_of
+from raftnet.workers.activity.history.records import size_of
 from tests.history.records import search, stored
 from tests.lasting.measures import rss_bytes
 from tests.support import launch, timelimits

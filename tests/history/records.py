@@ -3,9 +3,10 @@
 import json
 import time
 
-from raftnet.client.calls import history, historysearch
 from raftnet.client.running import perform
-from raftnet.client.values.history import Record, encode_batch
+from raftnet.workers.activity.history import batches as history
+from raftnet.workers.activity.history import search as historysearch
+from raftnet.workers.activity.history.records import Record, encode_batch
 
 WEEK_MS = 7 * 86_400_000
 NOW_MS = round(1000 * time.time())

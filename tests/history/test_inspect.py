@@ -3,7 +3,7 @@
 import json
 import shlex
 
-from raftnet.client.values.history import MESSAGE_BYTES, Step
+from raftnet.workers.activity.history.records import MESSAGE_BYTES, Step
 from tests.history.records import NOW_MS, append, record
 from tests.history.test_storing import HistoryCase
 

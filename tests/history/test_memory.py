@@ -7,7 +7,7 @@ import time
 import unittest
 
 from raftnet.client import Client, RefusedError
-from raftnet.client.values.history import encode_batch, key_of
+from raftnet.workers.activity.history.records import encode_batch, key_of
 from tests.history.records import WEEK_MS, found_ids, record, stored
 from tests.support import launch
 from tools.processes import LocalCluster

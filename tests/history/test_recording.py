@@ -6,9 +6,9 @@ import time
 from unittest import mock
 
 from raftnet.client import MalformedError
-from raftnet.client.values import history as values
 from raftnet.wire import envelope
 from raftnet.wire.frames import Kind
+from raftnet.workers.activity.history import records as values
 from raftnet.workers.pool import WorkerPool, history
 from tests.client.fakenode import _Connection
 from tests.history import orders

@@ -7,11 +7,12 @@ from unittest import mock
 
 from raftnet.cli.display.joblines import record_lines, step_lines
 from raftnet.client import Client
-from raftnet.client.calls import history, historysearch
-from raftnet.client.calls.historysearch import Cursor, Period
 from raftnet.client.running import perform
-from raftnet.client.values.history import Step, encode_batch, key_of, size_of, text_of
 from raftnet.report.finishedjobs import record_object, step_rows
+from raftnet.workers.activity.history import batches
+from raftnet.workers.activity.history import search as historysearch
+from raftnet.workers.activity.history.records import Step, encode_batch, key_of, size_of, text_of
+from raftnet.workers.activity.history.search import Cursor, Period
 from tests.cli.commandlines import CommandLineCase
 from tests.history.records import (
     NOW_MS,
@@ -84,15 +85,15 @@ class AppendingTest(HistoryCase):
         self.assertEqual([round(ms / WEEK_MS) for ms in expiries], [2, 1, 1])
 
     def test_a_pool_that_was_slower_overwrites_nothing(self):
-        check_room = history._check_room
+        check_room = batches._check_room
         for other_batch in ([record(1)], [record(2)], large_batch(100), large_batch(200)):
 
             def let_other_pool_append(caller, queue, batch=other_batch):
-                with mock.patch.object(history, "_check_room", check_room):
+                with mock.patch.object(batches, "_check_room", check_room):
                     append(self.client, batch)
                 yield from ()
 
-            with mock.patch.object(history, "_check_room", let_other_pool_append):
+            with mock.patch.object(batches, "_check_room", let_other_pool_append):
                 append(self.client, [record(1000 + other_batch[0].id)])
         self.assertCountEqual(
             found_ids(self.client), [1, 2, *range(100, 300), 1001, 1002, 1100, 1200]
@@ -105,8 +106,8 @@ class AppendingTest(HistoryCase):
         append(self.client, *(large_batch(100 * number) for number in range(1, 11)))
         append(self.client, large_batch(1100))
         bytes_max = round(3.5 * size_of(encode_batch(large_batch(100), WEEK_MS)))
-        with mock.patch.object(history, "_TRIM_COUNT", 2):
-            perform(self.client, lambda caller: history.trim(caller, "shop", bytes_max))
+        with mock.patch.object(batches, "_TRIM_COUNT", 2):
+            perform(self.client, lambda caller: batches.trim(caller, "shop", bytes_max))
         self.assertEqual(found_ids(self.client), list(range(1199, 899, -1)))
         self.assertEqual([self.client.kv[key] for key in foreign_keys], ["mine", "mine"])
 
@@ -158,7 +159,7 @@ class SearchingTest(HistoryCase):
 
     def test_a_lookup_by_id_ends_at_its_record(self):
         append(self.client, *([record(job_id)] for job_id in range(1, 201)))
-        with mock.patch.object(historysearch, "read_page", wraps=history.read_page) as read_page:
+        with mock.patch.object(historysearch, "read_page", wraps=batches.read_page) as read_page:
             self.assertEqual(found_ids(self.client, id=195, limit=1), [195])
         self.assertEqual(read_page.call_count, 1)
 

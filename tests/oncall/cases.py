@@ -6,8 +6,8 @@ import subprocess
 import unittest
 
 from raftnet.client import Client
-from raftnet.client.calls.surveys import figures
 from raftnet.client.running import perform
+from raftnet.workers.activity.figures.surveys import figures
 from tests.oncall import shop
 from tests.sharding.stores import WAIT_S
 from tests.support import launch

@@ -7,20 +7,20 @@ import random
 import unittest
 from unittest import mock
 
-from raftnet.client.figures import keys as figurekeys
-from raftnet.client.figures.queuefigures import CHANGED_S, TASKS_MAX
 from raftnet.client.values.endings import ACK, Ending
-from raftnet.client.values.figureupdates import (
+from raftnet.client.values.receipts import LeasedMessage
+from raftnet.errors import ErrorCode, RefusedError
+from raftnet.report import taskviews
+from raftnet.wire.queueresults import Outcome
+from raftnet.workers.activity.figures import keys as figurekeys
+from raftnet.workers.activity.figures.figureupdates import (
     StoredValue,
     decode_records,
     encode_update,
     header_of,
 )
-from raftnet.client.values.poolfigures import Figures, decode
-from raftnet.client.values.receipts import LeasedMessage
-from raftnet.errors import ErrorCode, RefusedError
-from raftnet.report import taskviews
-from raftnet.wire.queueresults import Outcome
+from raftnet.workers.activity.figures.poolfigures import Figures, decode
+from raftnet.workers.activity.figures.queuefigures import CHANGED_S, TASKS_MAX
 from raftnet.workers.core.core import PoolCore
 from raftnet.workers.core.jobs import FINISHED, RUNNING, Job, Settings, Worker
 from raftnet.workers.pool.publishing import Publisher

@@ -3,9 +3,9 @@
 import unittest
 
 from raftnet.client import Client, RefusedError
-from raftnet.client.calls import surveys
 from raftnet.client.running import perform
 from raftnet.wire.surveys import Subject, Survey
+from raftnet.workers.activity.figures import surveys
 from tests.sharding.stores import WAIT_S, clusters_of
 from tests.support.secretfiles import secret_file
 

@@ -4,7 +4,7 @@ import json
 import random
 import unittest
 
-from raftnet.client.values.searchtext import SearchText, passes
+from raftnet.input.searchtext import SearchText, passes
 from raftnet.report.queuefindings import shown
 from raftnet.report.storedcalls import call_text
 from raftnet.wire.envelope import Contents, wrap

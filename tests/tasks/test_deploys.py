@@ -6,12 +6,12 @@ import itertools
 from unittest import mock
 
 from raftnet.client import ErrorCode, RefusedError
-from raftnet.client.calls import jobdetails
 from raftnet.client.running import perform
 from raftnet.report.jobtexts import status_text
 from raftnet.tasks import astep, current, gather, step
 from raftnet.tasks.steps import running
 from raftnet.wire.reservedkeys import JobKeys
+from raftnet.workers.activity import jobdetails
 from raftnet.workers.attempts import Cause
 from tests.tasks.test_app import AppCase
 

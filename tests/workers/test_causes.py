@@ -7,9 +7,9 @@ from unittest import mock
 
 from raftnet.client import LeasedMessage
 from raftnet.client.values.endings import Ending, checked_ending
-from raftnet.client.values.poolfigures import UNKNOWN, decode
 from raftnet.wire.queueresults import Outcome
 from raftnet.wire.surveys import POOL_FOLDER
+from raftnet.workers.activity.figures.poolfigures import UNKNOWN, decode
 from raftnet.workers.attempts import Cause
 from raftnet.workers.core.core import PoolCore
 from raftnet.workers.core.jobs import READY, Job, Settings, Worker

@@ -14,7 +14,6 @@ from raftnet.cli.commands import QUEUE, Commands, Section, argument
 from raftnet.cli.commands.keys import value_given
 from raftnet.cli.exitstatus import DONE, REFUSED
 from raftnet.cli.output import Output
-from raftnet.client.calls.jobdetails import waits_of
 from raftnet.client.client import Client
 from raftnet.client.running import perform
 from raftnet.client.values.checks import to_bytes
@@ -27,6 +26,7 @@ from raftnet.input.shellwords import queue_option
 from raftnet.limits import WireConfig
 from raftnet.report.jobtexts import waits_text
 from raftnet.wire.reservedkeys import JobKeys
+from raftnet.workers.activity.jobdetails import waits_of
 
 COMMANDS = Commands()
 _VALUE_LIMIT = InputLimit(

@@ -16,7 +16,6 @@ from raftnet.cli.display.joblines import record_lines, step_lines
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE
 from raftnet.cli.nextcommand import command_again
 from raftnet.cli.output import Output
-from raftnet.client.calls.historysearch import Cursor, Found, Match, Query, search
 from raftnet.client.client import Client
 from raftnet.client.running import perform
 from raftnet.errors import RaftnetError
@@ -28,6 +27,7 @@ from raftnet.report.finishedjobs import (
     step_rows,
 )
 from raftnet.report.jsonforms import Object
+from raftnet.workers.activity.history.search import Cursor, Found, Match, Query, search
 
 FINISHED = "finished"  # the value of --state
 _PAGE_COUNT = 10_000  # a long listing is printed in parts of this size

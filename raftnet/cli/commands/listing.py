@@ -35,14 +35,11 @@ from raftnet.cli.display.messagelines import (
 from raftnet.cli.exitstatus import DONE, INTERRUPTED, NOTHING_THERE
 from raftnet.cli.nextcommand import command_again
 from raftnet.cli.output import Output
-from raftnet.client.calls.jobdetails import Details, details
 from raftnet.client.calls.messages import STATES, cursor_of
 from raftnet.client.client import Client
 from raftnet.client.running import perform
 from raftnet.client.values.checks import COUNT_MAX, to_bytes
-from raftnet.client.values.history import MESSAGE_BYTES
 from raftnet.client.values.timelines import excerpt
-from raftnet.client.values.tracebacks import candidates
 from raftnet.errors import (
     ErrorCode,
     MalformedError,
@@ -57,6 +54,9 @@ from raftnet.report.jsonforms import inspected_object, printable
 from raftnet.report.messagesearch import MessageSearch, list_messages
 from raftnet.wire.listings import Listed
 from raftnet.wire.reservedkeys import JobKeys
+from raftnet.workers.activity.history.records import MESSAGE_BYTES
+from raftnet.workers.activity.jobdetails import Details, details
+from raftnet.workers.activity.tracebacks import candidates
 
 COMMANDS = Commands()
 _SHOWN_MAX = MachineConfig().shown_count_max

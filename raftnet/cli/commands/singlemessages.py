@@ -19,8 +19,6 @@ from raftnet.cli.commands import QUEUE, Commands, Section, argument, resume_opti
 from raftnet.cli.display.deadletterhint import dead_letter_queue
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
 from raftnet.cli.output import Output
-from raftnet.client.calls import surveys
-from raftnet.client.calls.jobdetails import waits_of
 from raftnet.client.client import Client
 from raftnet.client.core.resume import is_of
 from raftnet.client.queue import Queue
@@ -35,6 +33,8 @@ from raftnet.report.jobtexts import waits_text
 from raftnet.report.jsonforms import id_outcome_objects, printable
 from raftnet.wire.messagecommands import encode_cancel_messages, encode_promote
 from raftnet.wire.reservedkeys import JobKeys
+from raftnet.workers.activity.figures import surveys
+from raftnet.workers.activity.jobdetails import waits_of
 
 COMMANDS = Commands()
 REQUEST_IDS_MAX = MachineConfig().ids_per_command_max

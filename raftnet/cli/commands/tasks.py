@@ -14,7 +14,6 @@ from raftnet.cli.commands import QUEUE, Commands, Section, argument, one_of
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE
 from raftnet.cli.output import Output
 from raftnet.cli.terminal.text import one_line
-from raftnet.client.calls import surveys
 from raftnet.client.client import Client
 from raftnet.client.running import perform
 from raftnet.client.values.checks import queue_name, to_bytes
@@ -22,6 +21,7 @@ from raftnet.report import taskviews
 from raftnet.report.jsonforms import Object, printable, text_object
 from raftnet.report.statusview import duration
 from raftnet.wire.surveys import GROUPS_MAX
+from raftnet.workers.activity.figures import surveys
 
 COMMANDS = Commands()
 # The column that each value of --sort stands for.

@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import NamedTuple
 
-from raftnet.client.values.poolfigures import OUTCOMES, Record
 from raftnet.report.why import memory_of
 from raftnet.web.metrics import process, tasks
 from raftnet.web.metrics.format import (
@@ -33,6 +32,7 @@ from raftnet.wire.statistics import (
     QueueStatistics,
     Statistics,
 )
+from raftnet.workers.activity.figures.poolfigures import OUTCOMES, Record
 
 _MS_PER_S = 1_000
 _US_PER_S = 1_000_000

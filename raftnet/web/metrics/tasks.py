@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from itertools import accumulate
 
 from raftnet.client.values.checks import to_bytes
-from raftnet.client.values.poolfigures import EDGES_S, Record
 from raftnet.web.metrics.format import Buckets, Sample, label_of, pairs
+from raftnet.workers.activity.figures.poolfigures import EDGES_S, Record
 
 _SHOWN_EDGES = slice(20, 161, 10)  # two edges for each power of ten, from 1 ms to 10,000 s
 

@@ -31,10 +31,8 @@ from typing import Any, NamedTuple
 
 from raftnet.client.aio import shardmap
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.calls import surveys
 from raftnet.client.core.clocks import clock
 from raftnet.client.running import perform
-from raftnet.client.values.poolfigures import Figures
 from raftnet.client.values.statistics import BY_NAME
 from raftnet.errors import NoAnswerError
 from raftnet.report import shardfindings, storeview, why
@@ -53,6 +51,8 @@ from raftnet.web.observer.scans import Scans, rest_s
 from raftnet.web.observer.sharedread import SharedRead
 from raftnet.wire.requests import NodeStatus
 from raftnet.wire.statistics import QueueStatistics, Statistics
+from raftnet.workers.activity.figures import surveys
+from raftnet.workers.activity.figures.poolfigures import Figures
 
 EVERY_MAX = 100_000  # maximum number of queues from `every_queue`
 _EARLIER_LOOK_MAX_S = 10.0  # an older poll cannot show what is stuck now

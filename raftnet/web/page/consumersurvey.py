@@ -17,12 +17,12 @@ from math import inf
 
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.values.checks import to_bytes
-from raftnet.client.values.poolfigures import Figures, PoolInfo
 from raftnet.report.jsonforms import Object
 from raftnet.web.page import consumerreads as reads
 from raftnet.web.page.consumerreads import COLUMNS, Activity, Consumer, Held, Reading
 from raftnet.web.page.consumersweep import Sweep
 from raftnet.web.page.stream import Stream
+from raftnet.workers.activity.figures.poolfigures import Figures, PoolInfo
 
 BETWEEN_JOBS_S = 10  # an unseen consumer stays busy this long, if its queue is active
 REMEMBERED_S = 30  # how long an unseen consumer stays in the view, unless it has figures

@@ -11,7 +11,6 @@ from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 from raftnet.client.aio.queue import AsyncQueue
-from raftnet.client.calls.surveys import largest_groups
 from raftnet.client.running import perform
 from raftnet.client.values.checks import queue_name
 from raftnet.report.jsonforms import Object, printable
@@ -25,6 +24,7 @@ from raftnet.web.page.messagelist import PAGE_MAX
 from raftnet.web.page.queues import path_of
 from raftnet.web.page.routing import page_route, stream_of
 from raftnet.web.page.stream import Stream
+from raftnet.workers.activity.figures.surveys import largest_groups
 
 _QUEUES_MAX = 16  # the counts of this many queues are kept
 _WAIT_S = 30.0  # how long a request waits for the count

@@ -6,9 +6,7 @@ A queue's *history* has a *record* for each finished job. `call` is the HTTP req
 
 import time
 
-from raftnet.client.calls.historysearch import Cursor, Found, Query, search
 from raftnet.client.running import perform
-from raftnet.client.values.history import MESSAGE_BYTES, Record
 from raftnet.report.finishedjobs import (
     period_text,
     record_call,
@@ -22,6 +20,8 @@ from raftnet.web.api.parameters import short
 from raftnet.web.api.routes import Parameter
 from raftnet.web.http.messages import Response
 from raftnet.web.page.routing import number_up_to, page_route
+from raftnet.workers.activity.history.records import MESSAGE_BYTES, Record
+from raftnet.workers.activity.history.search import Cursor, Found, Query, search
 
 _LIMIT_MAX = 100
 _REQUESTS_MAX = 50  # the most requests to the nodes for one HTTP request

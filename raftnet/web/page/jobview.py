@@ -8,8 +8,6 @@ JSON of the view, whose list `missing` tells the user what could not be read.
 import asyncio
 import time
 
-from raftnet.client.calls.historysearch import Period
-from raftnet.client.calls.jobdetails import STEPS_MAX, Details, Extent, details
 from raftnet.client.running import perform
 from raftnet.client.values.timelines import excerpt
 from raftnet.errors import RaftnetError
@@ -30,6 +28,8 @@ from raftnet.web.page.queueview import dead_queue
 from raftnet.web.page.routing import number_up_to, page_route
 from raftnet.web.page.tasks import figures_of_shard
 from raftnet.wire.reservedkeys import JobKeys
+from raftnet.workers.activity.history.search import Period
+from raftnet.workers.activity.jobdetails import STEPS_MAX, Details, Extent, details
 
 _LIMIT_S = 10.0
 _HISTORY_LIMIT_S = 5.0

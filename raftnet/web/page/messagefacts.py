@@ -15,11 +15,9 @@ from collections import defaultdict
 from itertools import batched
 
 from raftnet.client.aio.queue import AsyncQueue
-from raftnet.client.calls import surveys
 from raftnet.client.calls.keylisting import list_keys
 from raftnet.client.running import perform
 from raftnet.client.values.checks import to_bytes
-from raftnet.client.values.poolfigures import PoolInfo
 from raftnet.errors import RaftnetError
 from raftnet.input.jsonbounds import parse_json
 from raftnet.report.celerycalls import celery_call
@@ -29,6 +27,8 @@ from raftnet.web.api.call import Call
 from raftnet.web.page.messagelist import tab_of
 from raftnet.wire.listings import Listed
 from raftnet.wire.reservedkeys import HELD
+from raftnet.workers.activity.figures import surveys
+from raftnet.workers.activity.figures.poolfigures import PoolInfo
 
 _LIMIT_S = 5.0
 _READS_AT_ONCE = 25

@@ -13,14 +13,11 @@ from collections.abc import Callable
 from functools import partial
 from weakref import WeakKeyDictionary
 
-from raftnet.client.calls.surveys import gap
 from raftnet.client.calls.topics import as_text
-from raftnet.client.figures.queuefigures import RUNNING_MAX
 from raftnet.client.running import perform
 from raftnet.client.values.checks import to_bytes
-from raftnet.client.values.poolfigures import Figures
-from raftnet.client.values.searchtext import SearchText
 from raftnet.errors import MalformedError, RaftnetError
+from raftnet.input.searchtext import SearchText
 from raftnet.report import taskviews
 from raftnet.report.jsonforms import Object
 from raftnet.web.api import answers
@@ -32,6 +29,9 @@ from raftnet.web.page.queues import link_to
 from raftnet.web.page.routing import shards_in_use, stream_of
 from raftnet.web.page.sortedpages import AFTER, SortKey, page_of
 from raftnet.web.page.stream import Stream
+from raftnet.workers.activity.figures.poolfigures import Figures
+from raftnet.workers.activity.figures.queuefigures import RUNNING_MAX
+from raftnet.workers.activity.figures.surveys import gap
 
 _WAIT_S = 3.0  # the wait for one shard, so that it does not hold up the others
 _OLD_S = 20  # figures are read more often than this, unless the leader hangs

@@ -2,7 +2,6 @@
 
 import time
 
-from raftnet.client.values.poolfigures import TaskFigures, failing
 from raftnet.report.jsonforms import Object
 from raftnet.web.api import answers
 from raftnet.web.api.call import Call
@@ -10,6 +9,7 @@ from raftnet.web.api.routes import Parameter
 from raftnet.web.http.messages import Response
 from raftnet.web.page.routing import page_route
 from raftnet.web.page.tasks import figures_of_shard
+from raftnet.workers.activity.figures.poolfigures import TaskFigures, failing
 
 
 async def get_task(call: Call) -> Response:

@@ -27,10 +27,10 @@ from raftnet.client.values.checks import (
     bounded_milliseconds,
     check_count,
 )
-from raftnet.client.values.history import SIZE_DEFAULT, SIZE_MIN
 from raftnet.client.values.times import FORMS, Time, to_seconds
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
 from raftnet.input.quantities import read_size
+from raftnet.workers.activity.history.records import SIZE_DEFAULT, SIZE_MIN
 from raftnet.workers.channel import Program
 from raftnet.workers.functions import Function, describe_program, pack
 from raftnet.workers.pool.cluster import Cluster

@@ -1,4 +1,4 @@
-"""History: records the jobs that a pool has finished, for `--history` (calls/history.py).
+"""History: records the jobs that a pool has finished, for `--history` (activity/history/).
 
 No job waits for a write, and a failed write is not retried. Each queue has its own asyncio task, so
 that a shard that is down does not delay the queues of other shards.
@@ -14,13 +14,13 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
-from raftnet.client.calls import history
 from raftnet.client.values.endings import CANCELLED
-from raftnet.client.values.history import MESSAGE_BYTES, Record, encode_batch
 from raftnet.client.values.receipts import default_consumer
 from raftnet.errors import RaftnetError
 from raftnet.wire import envelope
 from raftnet.wire.queueresults import Outcome
+from raftnet.workers.activity.history.batches import append, trim
+from raftnet.workers.activity.history.records import MESSAGE_BYTES, Record, encode_batch
 from raftnet.workers.channel import Summary
 from raftnet.workers.core.jobs import Job
 from raftnet.workers.failures import NOTICE
@@ -160,7 +160,7 @@ class History:
             while batches:
                 await self._cluster.try_once(
                     partial(
-                        history.append,
+                        append,
                         queue=queue,
                         values=_take_request(batches),
                         kept_ms=kept_ms,
@@ -171,7 +171,7 @@ class History:
             self._warn(queue, str(error))
         # This also runs while memory is short, so that a lower limit can free memory.
         with contextlib.suppress(RaftnetError):
-            await self._cluster.try_once(partial(history.trim, queue=queue, bytes_max=bytes_max))
+            await self._cluster.try_once(partial(trim, queue=queue, bytes_max=bytes_max))
 
     def _warn(self, queue: str, cause: str) -> None:
         if self._clock() >= self._warned_at + WARN_INTERVAL_S:

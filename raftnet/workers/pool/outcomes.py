@@ -1,12 +1,8 @@
 """How the figures and the history count a job that has left its pool."""
 
-from raftnet.client.figures.tally import (
-    REASON_CHARACTERS_MAX,
-    RETRY_AFTER_ERROR,
-    Failure,
-)
 from raftnet.client.values.endings import CANCELLED
 from raftnet.wire.queueresults import Outcome
+from raftnet.workers.activity.figures.tally import REASON_CHARACTERS_MAX, RETRY_AFTER_ERROR, Failure
 from raftnet.workers.attempts import Cause
 from raftnet.workers.core.jobs import Job
 

@@ -1,4 +1,4 @@
-"""Publisher: writes a pool's figures to the keys of each of its queues (client/figures/).
+"""Publisher: writes a pool's figures to the keys of each of its queues (workers/activity/figures/).
 
 No job waits for a write. A pool without an app publishes a queue only after most of its recent jobs
 there have failed, or a running job has lost its lease or takes long.
@@ -12,8 +12,13 @@ from collections.abc import Callable, Hashable
 from functools import partial
 
 from raftnet.client.calls.execute import execute
-from raftnet.client.figures.keys import KeyIds
-from raftnet.client.figures.queuefigures import (
+from raftnet.client.values.endings import ACK
+from raftnet.client.values.receipts import default_consumer
+from raftnet.errors import RaftnetError
+from raftnet.wire.queueresults import Outcome
+from raftnet.workers.activity.figures.keys import KeyIds
+from raftnet.workers.activity.figures.poolfigures import FUNCTION, UNKNOWN
+from raftnet.workers.activity.figures.queuefigures import (
     CHANGED_S,
     LAST_WRITE_S,
     QueueFigures,
@@ -21,12 +26,7 @@ from raftnet.client.figures.queuefigures import (
     can_have_figures,
     take_write,
 )
-from raftnet.client.figures.tally import FAILURES
-from raftnet.client.values.endings import ACK
-from raftnet.client.values.poolfigures import FUNCTION, UNKNOWN
-from raftnet.client.values.receipts import default_consumer
-from raftnet.errors import RaftnetError
-from raftnet.wire.queueresults import Outcome
+from raftnet.workers.activity.figures.tally import FAILURES
 from raftnet.workers.attempts import Cause
 from raftnet.workers.core.core import PoolCore
 from raftnet.workers.core.jobs import Job

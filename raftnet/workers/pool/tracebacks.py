@@ -1,4 +1,4 @@
-"""Tracebacks: stores one traceback for each queue and failure (values/tracebacks.py).
+"""Tracebacks: stores one traceback for each queue and failure (activity/tracebacks.py).
 
 A failure is an exception type together with the place where it was raised. No job waits for a
 write, and a failed write is not retried. Each write is a separate request, which is sent before the
@@ -11,9 +11,9 @@ from collections import defaultdict
 from raftnet.client.calls import keys
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.checks import to_bytes
-from raftnet.client.values.tracebacks import failure_in, key_of, stored_value
 from raftnet.errors import RaftnetError
 from raftnet.wire.kvcommands import NO_CONDITION
+from raftnet.workers.activity.tracebacks import failure_in, key_of, stored_value
 from raftnet.workers.core.jobs import Job
 from raftnet.workers.pool.cluster import Cluster
 from raftnet.workers.pool.log import PoolLog

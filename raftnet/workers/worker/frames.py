@@ -7,7 +7,7 @@ contain none of a job's data.
 import functools
 from traceback import TracebackException
 
-from raftnet.client.values.tracebacks import bare_traceback
+from raftnet.workers.activity.tracebacks import bare_traceback
 
 
 def format_twice(error: BaseException) -> tuple[str, str]:

@@ -28,10 +28,10 @@ from raftnet.client.values.endings import (
     has_failed,
     is_request,
 )
-from raftnet.client.values.history import STEPS_MAX, steps_of
 from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.values.results import JobResult
 from raftnet.wire.queueresults import Outcome
+from raftnet.workers.activity.history.records import STEPS_MAX, steps_of
 from raftnet.workers.application import Application
 from raftnet.workers.attempts import DEFAULT_POLICY, FOR_POOL, Cause, is_clean_exit
 from raftnet.workers.channel import (

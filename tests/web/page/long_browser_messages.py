@@ -7,8 +7,8 @@ import json
 import re
 import unittest
 
-from raftnet.client.values.tracebacks import key_of
 from raftnet.wire.reservedkeys import HELD
+from raftnet.workers.activity.tracebacks import key_of
 from tests.report.celerymessages import TASK_ID, celery_message
 from tests.support import launch
 from tests.web.page.browser import MISSING, PROGRAM, Browser

@@ -3,11 +3,11 @@
 import json
 import zlib
 
-from raftnet.client.figures.tally import Tally
 from raftnet.client.values.checks import to_bytes
-from raftnet.client.values.poolfigures import decode
 from raftnet.wire.reservedkeys import OwnKey
 from raftnet.wire.surveys import POOL_FOLDER, POOL_KEPT_MS
+from raftnet.workers.activity.figures.poolfigures import decode
+from raftnet.workers.activity.figures.tally import Tally
 
 
 def _key(queue, name):

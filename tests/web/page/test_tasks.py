@@ -6,10 +6,10 @@ import unittest
 from types import SimpleNamespace
 from unittest import mock
 
-from raftnet.client.values.poolfigures import Figures
 from raftnet.errors import MalformedError
 from raftnet.web.http.messages import Problem
 from raftnet.web.page import sortedpages, tasks
+from raftnet.workers.activity.figures.poolfigures import Figures
 from tests.web.page.pools import record
 
 

@@ -2,7 +2,7 @@
 
 import json
 
-from raftnet.client.calls.jobdetails import STEPS_MAX
+from raftnet.workers.activity.jobdetails import STEPS_MAX
 from tests.history.records import append, record
 from tests.web.page.tables.rows import Listed, awkward_names, escape
 from tests.web.page.tables.workflows import gather_of, waiting_workflow

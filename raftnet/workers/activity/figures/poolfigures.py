@@ -14,9 +14,9 @@ from collections import Counter
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
-from raftnet.client.values.tracebacks import failure_in
 from raftnet.input.jsonbounds import parse_json
 from raftnet.wire.surveys import POOL_FOLDER
+from raftnet.workers.activity.tracebacks import failure_in
 
 OUTCOMES = ("done", "failed", "retry", "waiting", "cancelled", "interrupted")
 EDGES_S = [10 ** (step / 20 - 4) for step in range(201)]  # the upper ends of the buckets

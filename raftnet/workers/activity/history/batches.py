@@ -1,4 +1,4 @@
-"""Adding batches to a queue's history of finished jobs, and trimming it (values/history.py).
+"""Adding batches to a queue's history of finished jobs, and trimming it (records.py).
 
 A *batch* is one key with the records of many jobs. Its *offset* is the size of all earlier batches,
 and its `end` is the offset of the next batch. The keys sort from the newest batch to the oldest.
@@ -15,7 +15,11 @@ from raftnet.client.calls.execute import execute
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Steps, pause
 from raftnet.client.values.checks import queue_name, to_bytes
-from raftnet.client.values.history import (
+from raftnet.errors import ErrorCode, RefusedError, StateRefusedError
+from raftnet.wire.commands import Status
+from raftnet.wire.reservedkeys import HISTORY
+from raftnet.wire.slots import slot_of
+from raftnet.workers.activity.history.records import (
     Batch,
     decode_records,
     encode_batch,
@@ -23,10 +27,6 @@ from raftnet.client.values.history import (
     size_of,
     text_of,
 )
-from raftnet.errors import ErrorCode, RefusedError, StateRefusedError
-from raftnet.wire.commands import Status
-from raftnet.wire.reservedkeys import HISTORY
-from raftnet.wire.slots import slot_of
 
 _TRIES_MAX = 30  # the attempts to append, while other pools are faster
 _TRIM_COUNT = 200  # batches in one request

@@ -1,4 +1,4 @@
-"""FigureKeys: encodes the figures of one queue as totals and updates (values/figureupdates.py).
+"""FigureKeys: encodes the figures of one queue as totals and updates (figureupdates.py).
 
 *Figures* are the statistics that a worker pool publishes, with a Tally of attempts for each task.
 The *totals* key has all of them. If that is large, it is written only every TOTALS_S, and a small
@@ -11,10 +11,10 @@ import math
 import os
 from typing import Any, NamedTuple
 
-from raftnet.client.figures.tally import Tally
 from raftnet.client.values.checks import to_bytes
-from raftnet.client.values.figureupdates import encode_update, header_of
 from raftnet.wire.surveys import POOL_FOLDER
+from raftnet.workers.activity.figures.figureupdates import encode_update, header_of
+from raftnet.workers.activity.figures.tally import Tally
 
 TOTALS_S = 60  # large totals are replaced by the first write after this time
 SMALL_BYTES = 1024  # totals up to this size are written each time, and need no update

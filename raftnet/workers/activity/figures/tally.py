@@ -1,7 +1,7 @@
 """Tally: a worker pool's counts of the attempts of one task (stored-formats.md, Figures).
 
 An *outcome* is how an attempt ended, such as "done" or "failed": one of OUTCOMES in
-values/poolfigures.py, or RETRY_AFTER_ERROR. A *period* holds the attempts of a few seconds. A
+poolfigures.py, or RETRY_AFTER_ERROR. A *period* holds the attempts of a few seconds. A
 *kind* of reason stands for all variants of one failure's text, such as "no user 17" and "no user
 42". Its *weight* is its number of failures, in which older ones count less.
 
@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from itertools import repeat
 from typing import Any, NamedTuple
 
-from raftnet.client.values.poolfigures import EDGES_S, WINDOW_S, Period, kind_of
+from raftnet.workers.activity.figures.poolfigures import EDGES_S, WINDOW_S, Period, kind_of
 
 RETRY_AFTER_ERROR = "retry after error"  # an outcome that is published as "retry"
 FAILURES = ("failed", RETRY_AFTER_ERROR)  # the outcomes that a period counts as failed

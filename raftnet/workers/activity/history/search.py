@@ -14,10 +14,14 @@ from collections.abc import Callable
 from operator import attrgetter
 from typing import NamedTuple
 
-from raftnet.client.calls.history import read_newest, read_page
 from raftnet.client.calls.steps import Steps
 from raftnet.client.values.checks import to_bytes
-from raftnet.client.values.history import (
+from raftnet.errors import MalformedError
+from raftnet.input.quoting import shown
+from raftnet.input.searchtext import SearchText, as_bytes, passes
+from raftnet.wire.reservedkeys import KEY_BYTES_MAX
+from raftnet.workers.activity.history.batches import read_newest, read_page
+from raftnet.workers.activity.history.records import (
     Batch,
     Header,
     Record,
@@ -26,10 +30,6 @@ from raftnet.client.values.history import (
     key_of,
     text_of,
 )
-from raftnet.client.values.searchtext import SearchText, as_bytes, passes
-from raftnet.errors import MalformedError
-from raftnet.input.quoting import shown
-from raftnet.wire.reservedkeys import KEY_BYTES_MAX
 
 _PAGE_BATCHES = 20  # in one request; the web process parses them without a pause
 _CURSOR = re.compile(r"finished\.([0-9]{1,14})\.([0-9]{1,7})")
@@ -39,7 +39,7 @@ class Query(NamedTuple):
     """The conditions that a record must meet. An empty field is no condition.
 
     `id` is a job's id. `find` is a text to look for in the record's message, task and reason, by
-    the rule of values/searchtext.py. `call_of` returns the call that is shown for a record.
+    the rule of input/searchtext.py. `call_of` returns the call that is shown for a record.
     """
 
     id: int = 0

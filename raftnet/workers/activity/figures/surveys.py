@@ -9,14 +9,14 @@ from raftnet.client.calls.keylisting import list_keys
 from raftnet.client.calls.routing import LISTING_S, Router
 from raftnet.client.calls.state import CallerState
 from raftnet.client.calls.steps import Question, Steps
-from raftnet.client.values.figureupdates import StoredValue, decode_records
-from raftnet.client.values.poolfigures import Figures
 from raftnet.errors import RaftnetError
 from raftnet.wire import surveys
 from raftnet.wire.frames import Kind
 from raftnet.wire.slots import EVERY_SLOT, slot_of, subject_of_prefix
 from raftnet.wire.statistics import Statistics, decode_statistics_reply
 from raftnet.wire.surveys import Subject, Survey
+from raftnet.workers.activity.figures.figureupdates import StoredValue, decode_records
+from raftnet.workers.activity.figures.poolfigures import Figures
 
 
 def _ask(leader: str, survey: Survey) -> Steps[Statistics]:

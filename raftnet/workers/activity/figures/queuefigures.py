@@ -6,12 +6,12 @@ each task. Counts are totals, so the next write makes up for one that has failed
 
 from typing import Any, NamedTuple
 
-from raftnet.client.figures.keys import FigureKeys, KeyIds
-from raftnet.client.figures.tally import Failure, Tally
 from raftnet.client.values.checks import to_bytes
-from raftnet.client.values.poolfigures import failing
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.surveys import POOL_KEPT_MS
+from raftnet.workers.activity.figures.keys import FigureKeys, KeyIds
+from raftnet.workers.activity.figures.poolfigures import failing
+from raftnet.workers.activity.figures.tally import Failure, Tally
 
 # The time between two writes of a queue. A queue is written when the pool's age is a multiple of
 # its interval. Each interval divides IDLE_S, so that the queues share their requests.

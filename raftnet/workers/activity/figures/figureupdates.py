@@ -9,8 +9,8 @@ import struct
 import zlib
 from typing import NamedTuple
 
-from raftnet.client.values.poolfigures import Record, TaskFigures, decode
 from raftnet.limits import WireConfig
+from raftnet.workers.activity.figures.poolfigures import Record, TaskFigures, decode
 
 _MARK = b"update"
 _HEADER = struct.Struct(">6s8sI")  # the mark, the pool's id, and the CRC-32 of the totals

@@ -1,0 +1,10 @@
+"""What workers record about their jobs, and how it is read. None of this does I/O.
+
+    figures/    counts, durations and running jobs, which pools and Celery's workers publish
+    history/    the records of finished jobs
+
+- jobdetails.py: reads one job with its timeline; report/jobtexts.py turns that into text.
+- tracebacks.py: the keys and values of stored tracebacks.
+
+celery/, report/ and web/ import only this folder of workers/.
+"""
