@@ -15,7 +15,7 @@ from raftnet.client import LeasedMessage, RaftnetError
 from raftnet.client.blocking.stopping import Stop
 from raftnet.client.calls.retrying import may_heal
 from raftnet.client.core.process import halt_if_forked, this_process
-from raftnet.client.running import lease_until_stopped
+from raftnet.client.internal.running import lease_until_stopped
 
 
 class Fetcher:

@@ -19,7 +19,7 @@ from raftnet.celery.attempts import Attempts, EndedAttempt
 from raftnet.celery.cluster import Cluster
 from raftnet.client import RaftnetError
 from raftnet.client.core.process import halt_if_forked, this_process
-from raftnet.client.running import shard_of
+from raftnet.client.internal.running import shard_of
 from raftnet.client.values.receipts import default_consumer
 from raftnet.workers.activity.figures.keys import KeyIds
 from raftnet.workers.activity.figures.poolfigures import UNKNOWN

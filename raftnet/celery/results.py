@@ -8,7 +8,7 @@ from celery import exceptions
 
 from raftnet.celery import failures
 from raftnet.client import Client, ErrorCode, NoAnswerError, RefusedError
-from raftnet.client.pooledwatch import PooledWatch
+from raftnet.client.internal.pooledwatch import PooledWatch
 
 TICK_S = 1.0  # as on Redis. At each tick, Celery checks whether a task's parents have failed.
 TIMED_OUT = "The operation timed out."  # Celery's text

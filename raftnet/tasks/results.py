@@ -9,7 +9,7 @@ from typing import Any
 from raftnet.client import Client, JobError
 from raftnet.client.calls.jobs import deadline_after
 from raftnet.client.calls.results import wait_for
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.arguments import flag, several, wrong_type
 from raftnet.client.values.checks import check_ids, queue_name
 from raftnet.client.values.times import Time

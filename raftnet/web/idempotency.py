@@ -29,12 +29,17 @@ from hashlib import sha256
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, quote_from_bytes, unquote_to_bytes, urlencode
 
-from raftnet.client.aio import shardmap
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.aio.idempotent import FirstShard, IdempotentClient, Identity, send_idempotent
 from raftnet.client.calls.steps import OPERATION_AT, Command, result_of
-from raftnet.client.calls.storedreplies import repeatable, usual_reply
 from raftnet.client.core.clocks import clock, session_clock
+from raftnet.client.internal import shardmap
+from raftnet.client.internal.idempotent import (
+    FirstShard,
+    IdempotentClient,
+    Identity,
+    send_idempotent,
+)
+from raftnet.client.internal.storedreplies import repeatable, usual_reply
 from raftnet.errors import (
     ErrorCode,
     MalformedError,

@@ -17,7 +17,7 @@ from celery.exceptions import ImproperlyConfigured
 
 from raftnet.client import Client, RefusedError
 from raftnet.client.admin import shards
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.workers.activity.figures.surveys import figures
 from tests.celery import billing
 from tests.celery.project import LIMIT_S, Project, kill, secured_cluster, url_of

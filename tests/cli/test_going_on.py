@@ -16,8 +16,9 @@ from zlib import crc32
 
 from raftnet.cli.lines import following, lineactions
 from raftnet.cli.lines.lineplace import LinePlace, parse_line_place
-from raftnet.client import Client, Queue, pacing
+from raftnet.client import Client, Queue
 from raftnet.client.core.session import ClientSession, enqueue_encoder
+from raftnet.client.internal import pacing
 from raftnet.errors import ErrorCode
 from raftnet.wire import requests
 from tests.cli.commandlines import CommandLineCase

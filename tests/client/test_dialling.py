@@ -19,7 +19,7 @@ from raftnet.client import AsyncClient, Client, Endpoint, NoAnswerError, Refused
 from raftnet.client.blocking import lookups
 from raftnet.client.blocking.connection import Connection
 from raftnet.client.core import race, silences, timeouts
-from raftnet.client.running import wait_for_new_key
+from raftnet.client.internal.running import wait_for_new_key
 from raftnet.errors import ErrorCode
 from raftnet.wire import greeting
 from raftnet.wire.address import parse_address

@@ -7,7 +7,7 @@ from unittest import mock
 
 from raftnet.client import Client
 from raftnet.client.blocking import link
-from raftnet.client.running import try_to_connect
+from raftnet.client.internal.running import try_to_connect
 from tests.support import forks
 from tools.processes import HOST, LocalCluster
 

@@ -5,7 +5,7 @@ from unittest import mock
 
 from raftnet.client import Client
 from raftnet.client.core import timeouts
-from raftnet.client.pooledwatch import PooledWatch
+from raftnet.client.internal.pooledwatch import PooledWatch
 from tests.client.fakenode import FakeCluster
 from tools.processes import wait_until
 

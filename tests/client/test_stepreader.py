@@ -3,7 +3,7 @@
 import unittest
 
 from raftnet.client.calls.stepreader import read_steps, read_unread_children
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.storedsteps import Head
 from raftnet.tasks.testing.memory import MemoryClient
 from raftnet.wire.reservedkeys import JobKeys

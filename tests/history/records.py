@@ -3,7 +3,7 @@
 import json
 import time
 
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.workers.activity.history import batches as history
 from raftnet.workers.activity.history import search as historysearch
 from raftnet.workers.activity.history.records import Record, encode_batch

@@ -7,7 +7,7 @@ from unittest import mock
 
 from raftnet.cli.display.joblines import record_lines, step_lines
 from raftnet.client import Client
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.report.finishedjobs import record_object, step_rows
 from raftnet.workers.activity.history import batches
 from raftnet.workers.activity.history import search as historysearch

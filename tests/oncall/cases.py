@@ -6,7 +6,7 @@ import subprocess
 import unittest
 
 from raftnet.client import Client
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.workers.activity.figures.surveys import figures
 from tests.oncall import shop
 from tests.sharding.stores import WAIT_S

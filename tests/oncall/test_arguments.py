@@ -4,7 +4,7 @@ import unittest
 from unittest import mock
 
 from raftnet.client.calls import messages
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.report import taskviews
 from tests.oncall import shop
 

@@ -3,7 +3,7 @@
 import unittest
 
 from raftnet.client import Client, RefusedError
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.wire.surveys import Subject, Survey
 from raftnet.workers.activity.figures import surveys
 from tests.sharding.stores import WAIT_S, clusters_of

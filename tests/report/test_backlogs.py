@@ -5,7 +5,7 @@ import subprocess
 import sys
 import unittest
 
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.node.serving.queuepages import QueuePage
 from raftnet.report import backlogs, why
 from raftnet.tasks.testing.memory import MemoryClient

@@ -8,8 +8,8 @@ from unittest import mock
 
 from raftnet.client import AsyncClient, Client, RaftnetError
 from raftnet.client.admin import shards
-from raftnet.client.aio import idempotent
 from raftnet.client.calls import routing
+from raftnet.client.internal import idempotent
 from raftnet.security.credentials import read_url
 from raftnet.web import idempotency
 from raftnet.web.api.api import Api

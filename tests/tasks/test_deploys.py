@@ -6,7 +6,7 @@ import itertools
 from unittest import mock
 
 from raftnet.client import ErrorCode, RefusedError
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.report.jobtexts import status_text
 from raftnet.tasks import astep, current, gather, step
 from raftnet.tasks.steps import running

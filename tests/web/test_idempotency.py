@@ -8,7 +8,7 @@ from typing import Any
 from unittest import mock
 
 from raftnet.client import AsyncClient
-from raftnet.client.aio import idempotent
+from raftnet.client.internal import idempotent
 from raftnet.errors import ErrorCode
 from raftnet.web import idempotency
 from raftnet.web.api.api import Api

@@ -15,7 +15,7 @@ from raftnet.cli.commands.keys import value_given
 from raftnet.cli.exitstatus import DONE, REFUSED
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.timelines import excerpt
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError

@@ -17,7 +17,7 @@ from raftnet.cli.exitstatus import DONE, NOTHING_THERE
 from raftnet.cli.nextcommand import command_again
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.errors import RaftnetError
 from raftnet.report.finishedjobs import (
     period_text,

@@ -25,7 +25,7 @@ from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
 from raftnet.cli.output import Output
 from raftnet.client.calls import stepreader
 from raftnet.client.client import Client
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.messages import KeyItem
 from raftnet.errors import MalformedError, NoAnswerError, StateRefusedError

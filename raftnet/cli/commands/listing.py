@@ -37,7 +37,7 @@ from raftnet.cli.nextcommand import command_again
 from raftnet.cli.output import Output
 from raftnet.client.calls.messages import STATES, cursor_of
 from raftnet.client.client import Client
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.checks import COUNT_MAX, to_bytes
 from raftnet.client.values.timelines import excerpt
 from raftnet.errors import (

@@ -21,8 +21,8 @@ from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
 from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.client.core.resume import is_of
+from raftnet.client.internal.running import perform
 from raftnet.client.queue import Queue
-from raftnet.client.running import perform
 from raftnet.client.values.checks import queue_name, to_bytes
 from raftnet.client.values.messages import IdOutcomes
 from raftnet.client.values.newdelays import new_delay

@@ -15,7 +15,7 @@ from raftnet.cli.exitstatus import DONE, NOTHING_THERE
 from raftnet.cli.output import Output
 from raftnet.cli.terminal.text import one_line
 from raftnet.client.client import Client
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.checks import queue_name, to_bytes
 from raftnet.report import taskviews
 from raftnet.report.jsonforms import Object, printable, text_object

@@ -20,7 +20,7 @@ from raftnet.cli.exports.records import Lines
 from raftnet.client.calls.redriving import IN_EVERY_CALL
 from raftnet.client.calls.steps import read
 from raftnet.client.client import Client
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.limits import MIB, MachineConfig, WireConfig
 from raftnet.wire import listings
 from raftnet.wire.celeryqueues import without_cluster_time

@@ -18,7 +18,7 @@ from raftnet.cli.output import Output
 from raftnet.client.calls import messages, schedules
 from raftnet.client.calls.topics import as_text
 from raftnet.client.client import Client
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.checks import to_bytes
 from raftnet.report.jsonforms import default_dead_letter
 from raftnet.report.queuefindings import shown_name

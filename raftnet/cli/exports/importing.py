@@ -22,7 +22,7 @@ from raftnet.client.calls.queues import read_changed
 from raftnet.client.calls.steps import Command
 from raftnet.client.calls.topics import as_text
 from raftnet.client.client import Client
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.errors import RefusedError, StateRefusedError
 from raftnet.limits import MIB, MachineConfig
 from raftnet.report.queuefindings import shown_name

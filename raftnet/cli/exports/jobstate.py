@@ -18,7 +18,7 @@ from raftnet.client.calls import redriving
 from raftnet.client.calls.keyguard import is_in_use
 from raftnet.client.calls.topics import as_text
 from raftnet.client.client import Client
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.messages import KeyItem
 from raftnet.errors import ErrorCode, RefusedError
 from raftnet.input.jsonbounds import parse_json

@@ -18,7 +18,7 @@ from raftnet.client.calls.steps import Command
 from raftnet.client.calls.topics import as_text
 from raftnet.client.calls.transactions import ABSENT
 from raftnet.client.client import Client
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.checks import to_bytes
 from raftnet.errors import MalformedError, StateRefusedError
 from raftnet.report.queuefindings import shown_name

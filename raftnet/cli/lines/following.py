@@ -27,9 +27,9 @@ from raftnet.cli.nextcommand import command_again
 from raftnet.cli.output import Output
 from raftnet.cli.terminal.interrupts import Interrupts
 from raftnet.cli.terminal.results import json_text
-from raftnet.client import pacing
 from raftnet.client.client import Client
 from raftnet.client.core.unreachable import stay_silent
+from raftnet.client.internal import pacing
 from raftnet.client.values.messages import Message
 from raftnet.errors import NoAnswerError, RefusedError
 from raftnet.limits import MachineConfig

@@ -23,10 +23,10 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 
 from raftnet.cli.output import Output
-from raftnet.client import pacing
 from raftnet.client.blocking.threads import start_thread
 from raftnet.client.client import Client
 from raftnet.client.core.clocks import clock
+from raftnet.client.internal import pacing
 from raftnet.client.values.messages import Message
 from raftnet.limits import MachineConfig
 

@@ -7,7 +7,6 @@
 - links.py: the client's link to each shard, and its background tasks.
 - link.py: the shared connection to the leader; slots.py: the state of each call on it.
 - connection.py: a connection to one node; loopowner.py: the loop and process that own a link.
-- idempotent.py: a command that several processes may send, and that is executed once.
 - threads.py: the threads for the few blocking requests of async code.
 
 A client belongs to one event loop and one process at a time. A waiting call has no timer, task

@@ -12,7 +12,7 @@ from typing import Any
 from raftnet.client import Client, LeasedMessage, RefusedError
 from raftnet.client.calls import schedules
 from raftnet.client.core.logs import NAME
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.checks import queue_name
 from raftnet.tasks.calls import read_body
 from raftnet.tasks.delivery.conditional import digest

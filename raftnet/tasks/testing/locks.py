@@ -3,7 +3,7 @@
 from raftnet.client import Leadership, Lock, LockError, StateRefusedError
 from raftnet.client.calls import keys
 from raftnet.client.calls.locks import LockClaim
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.limits import MachineConfig
 
 _TTL_S_MAX = MachineConfig().ttl_ms_max / 1000

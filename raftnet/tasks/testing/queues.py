@@ -18,7 +18,7 @@ from raftnet.client.calls import enqueues
 from raftnet.client.calls.consuming import ConsumeLoop, LoopSteps
 from raftnet.client.calls.heldleases import HeldLeases
 from raftnet.client.core.logs import warn
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.arguments import flag
 from raftnet.client.values.checks import message_data, milliseconds
 from raftnet.client.values.options import Delay, Tag

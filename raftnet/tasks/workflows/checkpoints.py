@@ -27,7 +27,7 @@ from raftnet.client import (
     Status,
 )
 from raftnet.client.calls.stepreader import StoredSteps, read_steps
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.storedsteps import (
     VALUE_BYTES_MAX,
     Entries,

@@ -7,7 +7,7 @@ from typing import Any
 
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.aio.queue import AsyncQueue
-from raftnet.client.aio.shardmap import shard_of
+from raftnet.client.internal.shardmap import shard_of
 from raftnet.client.values.receipts import parse_receipt
 from raftnet.errors import MalformedError
 from raftnet.web.http.messages import JSON, Request

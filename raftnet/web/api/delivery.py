@@ -28,7 +28,7 @@ import logging
 from collections.abc import Awaitable, Callable, Coroutine
 
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.aio.shardmap import shard_of
+from raftnet.client.internal.shardmap import shard_of
 from raftnet.client.values.receipts import AsyncLeasedMessage
 from raftnet.client.values.statuses import STALE_MEANING
 from raftnet.config import MachineConfig

@@ -9,8 +9,8 @@ those acknowledgements, so that such a message is not counted any more.
 from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Any
 
-from raftnet.client.aio.shardmap import queues_page, shard_of
 from raftnet.client.calls import queues as calls
+from raftnet.client.internal.shardmap import queues_page, shard_of
 from raftnet.client.transactions import JsonObject, json_object
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.settings import normalized, setting_value

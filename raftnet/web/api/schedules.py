@@ -9,7 +9,7 @@ import time
 
 from raftnet.client.calls import schedules
 from raftnet.client.calls.schedules import Schedule
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.checks import queue_name, to_bytes
 from raftnet.config import MachineConfig
 from raftnet.input.quantities import read_time

@@ -11,10 +11,10 @@ each of the caller's own items. A lease has no real items, so it passes one None
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
-from raftnet.client.aio import receiving
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.calls.receives import Received
 from raftnet.client.core.clocks import clock
+from raftnet.client.internal import receiving
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.receipts import AsyncLeasedMessage
 from raftnet.web.joining.joiner import Joiner

@@ -14,10 +14,10 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from raftnet.client.aio import shardmap
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.aio.connection import ask_node
 from raftnet.client.core.clocks import clock
+from raftnet.client.internal import shardmap
 from raftnet.errors import RaftnetError
 from raftnet.report import storeview, why
 from raftnet.report.rollcall import given_up

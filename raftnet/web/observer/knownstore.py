@@ -11,9 +11,9 @@ import asyncio
 import math
 import weakref
 
-from raftnet.client.aio import shardmap
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.core.clocks import clock
+from raftnet.client.internal import shardmap
 from raftnet.web.observer.asking import Asking
 from raftnet.wire.requests import NO_CLUSTER
 from raftnet.wire.shards import Shard, ShardMap, View

@@ -29,10 +29,10 @@ from collections import OrderedDict
 from math import inf
 from typing import Any, NamedTuple
 
-from raftnet.client.aio import shardmap
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.core.clocks import clock
-from raftnet.client.running import perform
+from raftnet.client.internal import shardmap
+from raftnet.client.internal.running import perform
 from raftnet.client.values.statistics import BY_NAME
 from raftnet.errors import NoAnswerError
 from raftnet.report import shardfindings, storeview, why

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 from raftnet.client.aio.queue import AsyncQueue
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.checks import queue_name
 from raftnet.report.jsonforms import Object, printable
 from raftnet.web.api import answers

@@ -6,7 +6,7 @@ A queue's *history* has a *record* for each finished job. `call` is the HTTP req
 
 import time
 
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.report.finishedjobs import (
     period_text,
     record_call,

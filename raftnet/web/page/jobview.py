@@ -8,7 +8,7 @@ JSON of the view, whose list `missing` tells the user what could not be read.
 import asyncio
 import time
 
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.timelines import excerpt
 from raftnet.errors import RaftnetError
 from raftnet.report.finishedjobs import STATUS_TEXTS, period_text, step_rows

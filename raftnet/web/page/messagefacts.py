@@ -16,7 +16,7 @@ from itertools import batched
 
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.calls.keylisting import list_keys
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.checks import to_bytes
 from raftnet.errors import RaftnetError
 from raftnet.input.jsonbounds import parse_json

@@ -20,7 +20,7 @@ from raftnet.client import Schedule
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.calls import schedules
 from raftnet.client.calls.topics import as_text
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.checks import queue_name, to_bytes
 from raftnet.report.jsonforms import Object, printable
 from raftnet.web.api import answers

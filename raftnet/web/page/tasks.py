@@ -14,7 +14,7 @@ from functools import partial
 from weakref import WeakKeyDictionary
 
 from raftnet.client.calls.topics import as_text
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.checks import to_bytes
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.input.searchtext import SearchText

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from urllib.parse import quote, unquote
 
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.aio.shardmap import shard_of
 from raftnet.client.calls.topics import as_text
+from raftnet.client.internal.shardmap import shard_of
 from raftnet.client.values.checks import to_bytes
 from raftnet.config import WireConfig
 from raftnet.report.jsonforms import printable

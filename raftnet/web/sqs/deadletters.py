@@ -20,7 +20,7 @@ from contextlib import suppress
 
 from raftnet.client.calls import redriving
 from raftnet.client.calls.topics import as_text
-from raftnet.client.running import perform
+from raftnet.client.internal.running import perform
 from raftnet.client.values.checks import queue_name, to_bytes
 from raftnet.config import MachineConfig
 from raftnet.errors import RaftnetError, StateRefusedError

@@ -17,7 +17,7 @@ from contextlib import suppress
 from functools import partial
 
 from raftnet.client.aio.queue import AsyncQueue
-from raftnet.client.aio.receiving import settle
+from raftnet.client.internal.receiving import settle
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.receipts import parse_receipt
 from raftnet.client.values.settings import Settings

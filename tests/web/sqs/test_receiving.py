@@ -7,7 +7,8 @@ import json
 import time
 from unittest import mock
 
-from raftnet.client.aio import cancelled, receiving
+from raftnet.client.aio import cancelled
+from raftnet.client.internal import receiving
 from raftnet.wire.envelope import MARK, Attribute, Contents, wrap
 from tests.web.sqs.messaging import FIFO, MessageCase, summary, text
 
