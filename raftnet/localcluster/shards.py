@@ -6,7 +6,7 @@ keys are hashed into *slots*, and each slot belongs to one shard.
 
 from collections.abc import Sequence
 
-from raftnet.client.admin import shards
+from raftnet import shards
 from raftnet.client.client import Client
 from raftnet.errors import RaftnetError
 from raftnet.localcluster.processes import LocalCluster

@@ -1,4 +1,4 @@
-"""MoverProcess: runs the mover (client/admin/mover.py) while this node leads and has a parcel.
+"""MoverProcess: runs the mover (shards/mover.py) while this node leads and has a parcel.
 
 A *parcel* is the data that moves to another shard, and the *mover* is the process that delivers it.
 
@@ -19,7 +19,7 @@ from raftnet.node.state import NodeState
 from raftnet.server.childprocess import module_command
 from raftnet.server.network.loop import READ, Loop
 
-_MODULE = "raftnet.client.admin.mover"
+_MODULE = "raftnet.shards.mover"
 _RESTART_MS = 200  # between two starts
 _READ_BYTES = 65_536
 _ERROR_CHARACTERS_MAX = 500

@@ -9,7 +9,7 @@ PACKAGE = Path(__file__).resolve().parents[2] / "raftnet"
 OWN_PIPES = {
     "cli/supervision/holder.py",
     "cli/supervision/watchdog.py",
-    "client/admin/mover.py",
+    "shards/mover.py",
     "server/snapshotchild.py",
 }
 # A call, a function that is passed on, or an import of a parser, also of kombu's.

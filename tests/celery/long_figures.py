@@ -15,8 +15,8 @@ from collections import Counter
 
 from celery.exceptions import ImproperlyConfigured
 
+from raftnet import shards
 from raftnet.client import Client, RefusedError
-from raftnet.client.admin import shards
 from raftnet.client.internal.running import perform
 from raftnet.workers.activity.figures.surveys import figures
 from tests.celery import billing

@@ -55,7 +55,7 @@ def trees() -> dict[str, ast.Module]:
     """Return the parsed modules that talk to operators, by path within the package."""
     return {
         path.relative_to(PACKAGE).as_posix(): ast.parse(path.read_text("utf-8"))
-        for folder in ("client", "workers", "report", "cli", "web")
+        for folder in ("client", "shards", "workers", "report", "cli", "web")
         for path in (PACKAGE / folder).rglob("*.py")
     }
 

@@ -2,8 +2,8 @@
 
 import json
 
+from raftnet import shards
 from raftnet.client import Client
-from raftnet.client.admin import shards
 from tests.history import orders
 from tests.history.records import append, record
 from tests.oncall.cases import ShopCase

@@ -21,8 +21,8 @@ import time
 from collections import Counter
 from pathlib import Path
 
+from raftnet import shards
 from raftnet.client import Client, RaftnetError
-from raftnet.client.admin import shards
 from tests.hosts import verdict
 from tests.hosts.load import ASGI_ACTIONS, WSGI_ACTIONS, Load, request
 from tests.hosts.table import HOSTS, WORKERS

@@ -12,8 +12,8 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from raftnet import shards
 from raftnet.client import Client, JobError
-from raftnet.client.admin import shards
 from raftnet.errors import RaftnetError
 from tests.lasting.pagednodes import (
     BATCH,

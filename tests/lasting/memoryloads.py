@@ -11,9 +11,9 @@ from collections.abc import Callable
 from itertools import count
 from typing import NamedTuple
 
-from raftnet.client.admin import shards
-from raftnet.client.calls.moves import MAX_SIZE
+from raftnet import shards
 from raftnet.errors import RefusedError
+from raftnet.shards.moves import MAX_SIZE
 from raftnet.wire import (
     commands,
     jobs,

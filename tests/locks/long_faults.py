@@ -16,8 +16,8 @@ import sys
 import time
 import unittest
 
+from raftnet import shards
 from raftnet.client import Client, RefusedError
-from raftnet.client.admin import shards
 from tests.locks.scene import ASYNCIO, LIBRARIES, WAIT_S, LockCase, used
 from tests.sharding.stores import store_of
 from tools.processes import wait_until

@@ -1,6 +1,6 @@
 """Waiters keep their order when the leader changes, and when their key moves to another shard."""
 
-from raftnet.client.admin import shards
+from raftnet import shards
 from tests.locks.scene import (
     BLOCKING,
     GAP_S,

@@ -2,8 +2,8 @@
 
 import importlib
 
+from raftnet import shards
 from raftnet.client import RefusedError
-from raftnet.client.admin import shards
 from tests.oncall import shop
 from tests.oncall.cases import ShopCase
 from tests.sharding.stores import WAIT_S, clusters_of, store_of

@@ -4,8 +4,8 @@ import json
 import os
 import subprocess
 
+from raftnet import shards
 from raftnet.client import Client
-from raftnet.client.admin import shards
 from tests.oncall import shop
 from tests.oncall.cases import ShopCase
 from tests.sharding.stores import WAIT_S, store_of

@@ -10,9 +10,8 @@ import re
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from raftnet import App
+from raftnet import App, shards
 from raftnet.client import Client, ErrorCode, JobError, RefusedError, Role
-from raftnet.client.admin import shards
 from raftnet.security.credentials import read_url
 from raftnet.tasks.delivery import oncommit
 from raftnet.web.api.table import ROUTES

@@ -5,8 +5,8 @@ import contextlib
 import sys
 import time
 
+from raftnet import shards
 from raftnet.client import AsyncClient, Client
-from raftnet.client.admin import shards
 from tests.sharding.stores import WAIT_S, clusters_of
 
 NAME, VALUE = "cost", b"v" * 100

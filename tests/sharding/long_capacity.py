@@ -10,9 +10,9 @@ import sys
 import unittest
 from unittest import mock
 
+from raftnet import shards
 from raftnet.client import RefusedError
-from raftnet.client.admin import shards
-from raftnet.client.calls import moves as calls
+from raftnet.shards import moves as calls
 from raftnet.wire import moves
 from tests.sharding.stores import WAIT_S, StoreCase, clusters_of
 from tests.support.load import LoadThread

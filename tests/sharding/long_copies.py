@@ -15,8 +15,8 @@ import signal
 from collections import Counter
 from functools import partial
 
+from raftnet import shards
 from raftnet.client import AsyncClient, Client
-from raftnet.client.admin import shards
 from tests.sharding.copyrecipes import RECIPES
 from tests.sharding.stores import WAIT_S, store_of
 from tests.support import launch

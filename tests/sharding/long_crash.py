@@ -20,8 +20,8 @@ import time
 from collections import Counter
 from pathlib import Path
 
+from raftnet import shards
 from raftnet.client import AsyncClient, Client, StateRefusedError
-from raftnet.client.admin import shards
 from tests.sharding.stores import WAIT_S, store_of
 from tests.support import launch
 from tests.support.load import LoadThread

@@ -10,6 +10,7 @@ import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
+from raftnet import shards
 from raftnet.client import (
     AsyncClient,
     Client,
@@ -18,7 +19,6 @@ from raftnet.client import (
     RaftnetError,
     RefusedError,
 )
-from raftnet.client.admin import shards
 from raftnet.client.calls.steps import Command
 from raftnet.errors import ErrorCode
 from raftnet.security.credentials import format_url, read_url

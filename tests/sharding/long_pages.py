@@ -5,7 +5,7 @@ python3 -m unittest tests.sharding.long_pages
 
 import unittest
 
-from raftnet.client.admin import shards
+from raftnet import shards
 from tests.lasting.pagednodes import (
     BATCH,
     LIMIT_S,

@@ -13,8 +13,8 @@ import sys
 import time
 import unittest
 
+from raftnet import shards
 from raftnet.client import Client, RefusedError
-from raftnet.client.admin import shards
 from raftnet.errors import ErrorCode
 from raftnet.localcluster.shards import form_store
 from raftnet.wire.slots import slot_of

@@ -3,8 +3,8 @@
 import contextlib
 import unittest
 
+from raftnet import shards
 from raftnet.client import Client
-from raftnet.client.admin import shards
 from raftnet.localcluster.shards import form_store
 from tests.support import launch
 from tests.support.steadyleader import STEADY_LEADER

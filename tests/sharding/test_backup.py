@@ -9,8 +9,8 @@ import tarfile
 import tempfile
 from unittest import mock
 
-from raftnet import AsyncClient
-from raftnet.client.admin import backup, shards, storebackup
+from raftnet import AsyncClient, shards
+from raftnet.client.admin import backup, storebackup
 from raftnet.client.admin.backup import Backups
 from raftnet.errors import NoAnswerError, RefusedError
 from raftnet.storage import storearchive

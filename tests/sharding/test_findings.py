@@ -5,8 +5,8 @@ import os
 import shutil
 import unittest
 
+from raftnet import shards
 from raftnet.client import Client
-from raftnet.client.admin import shards
 from tests.report.test_backlogs import fill_with_held_calls
 from tests.sharding.stores import WAIT_S, store_of
 from tests.support import forks, launch

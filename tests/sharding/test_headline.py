@@ -6,8 +6,8 @@ import unittest
 import urllib.request
 from unittest import mock
 
+from raftnet import shards
 from raftnet.client import Client
-from raftnet.client.admin import shards
 from raftnet.client.core.clocks import clock
 from raftnet.report.kinds import NOW, SOON, WELL
 from raftnet.web.observer.clusterreport import ClusterReport, Moment

@@ -4,9 +4,10 @@ import functools
 import random
 import unittest
 
-from raftnet.client.calls import moveplans, moveroom, restoring
-from raftnet.client.calls.moveplans import Group
+from raftnet.client.calls import restoring
 from raftnet.client.calls.routing import merge
+from raftnet.shards import moveplans, moveroom
+from raftnet.shards.moveplans import Group
 from raftnet.wire.moves import Load, Room, Totals
 from raftnet.wire.shards import Label, ShardMap, View
 from raftnet.wire.slots import SLOTS, slot_of

@@ -7,8 +7,8 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from unittest.mock import patch
 
+from raftnet import shards
 from raftnet.client import AsyncClient, Client, NoAnswerError, Outcome, RefusedError
-from raftnet.client.admin import shards
 from raftnet.client.blocking.connection import Connection
 from raftnet.client.calls import consuming, routing
 from raftnet.client.core import liveness

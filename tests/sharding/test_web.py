@@ -5,8 +5,8 @@ import json
 import logging
 import unittest
 
+from raftnet import shards
 from raftnet.client import AsyncClient, Client
-from raftnet.client.admin import shards
 from raftnet.web.api.api import Api
 from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES

@@ -6,8 +6,8 @@ import logging
 import unittest
 from unittest import mock
 
+from raftnet import shards
 from raftnet.client import AsyncClient, Client, RaftnetError
-from raftnet.client.admin import shards
 from raftnet.client.calls import routing
 from raftnet.client.internal import idempotent
 from raftnet.security.credentials import read_url

@@ -16,8 +16,8 @@ import unittest
 import urllib.request
 from pathlib import Path
 
+from raftnet import shards
 from raftnet.client import AsyncClient, Client
-from raftnet.client.admin import shards
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import SECRET_VARIABLE
 from tests.sharding.stores import WAIT_S, clusters_of, store_of

@@ -10,8 +10,8 @@ import unittest
 from pathlib import Path
 from typing import NamedTuple
 
+from raftnet import shards
 from raftnet.client import Client
-from raftnet.client.admin import shards
 from raftnet.localcluster.shards import form_store
 from tests.silent.jobs import EMPTY, MARKS, PREFIX
 from tests.support.secretfiles import secret_file

@@ -16,8 +16,8 @@ import urllib.request
 from pathlib import Path
 from unittest import mock
 
+from raftnet import shards
 from raftnet.client import Client
-from raftnet.client.admin import shards
 from tests.support import launch
 from tests.support.steadyleader import STEADY_LEADER
 from tools.processes import ROOT, LocalCluster, die_with_parent, own_environment, wait_until

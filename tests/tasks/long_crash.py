@@ -19,8 +19,8 @@ import signal
 import time
 from collections import Counter
 
+from raftnet import shards
 from raftnet.client import Client, JobError, JobOutcome
-from raftnet.client.admin import shards
 from raftnet.client.core.endpoint import SECRET_VARIABLE, URL_VARIABLE
 from tests.jobs.long_crash import Worker
 from tests.sharding.stores import WAIT_S, clusters_of, store_of

@@ -14,9 +14,8 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from raftnet import VERSION
+from raftnet import VERSION, shards
 from raftnet.client import Client, RefusedError
-from raftnet.client.admin import shards
 from raftnet.server import moverprocess
 from tests.documents import blocks
 from tests.documents.terminal import Terminal

@@ -17,8 +17,8 @@ import os
 import shutil
 import sys
 
+from raftnet import shards as store
 from raftnet.client import Client, Credential, Endpoint, RefusedError
-from raftnet.client.admin import shards as store
 from raftnet.client.calls.steps import Command, read
 from raftnet.localcluster.webprocess import WebProcess
 from raftnet.security.generating import create_secret

@@ -18,8 +18,8 @@ import subprocess
 import sys
 from unittest import mock
 
+from raftnet import shards
 from raftnet.client import Client
-from raftnet.client.admin import shards
 from raftnet.tasks.connection import Connection
 from tests.upgrade import storing_version4 as version4
 from tests.upgrade.storing import ANSWER_S, DAY_S, LEASE_S

@@ -4,8 +4,8 @@ feature continues to work."""
 import os
 import unittest
 
+from raftnet import shards
 from raftnet.client import Client, JobError, Outcome, RefusedError
-from raftnet.client.admin import shards
 from raftnet.config import Config
 from raftnet.input.messageuuids import id_in_uuid
 from raftnet.machine.paging.pager import Pager

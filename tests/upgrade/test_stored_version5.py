@@ -4,7 +4,7 @@ long_stored_django.py continues Django's tasks."""
 import unittest
 from collections import Counter
 
-from raftnet.client.admin import shards
+from raftnet import shards
 from raftnet.config import Config
 from raftnet.machine.snapshot.sections import SectionNumber
 from raftnet.machine.snapshot.state import encode_state

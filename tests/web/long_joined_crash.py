@@ -21,8 +21,8 @@ from collections import Counter, defaultdict
 from pathlib import Path
 from typing import NamedTuple
 
+from raftnet import shards
 from raftnet.client import Client
-from raftnet.client.admin import shards
 from raftnet.input.messageuuids import id_in_uuid
 from raftnet.raft.entry import EntryKind
 from raftnet.wire import commands, queuecommands

@@ -9,8 +9,8 @@ import unittest
 from collections import Counter
 from unittest import mock
 
+from raftnet import shards
 from raftnet.client import Client, ErrorCode, RefusedError
-from raftnet.client.admin import shards
 from raftnet.workers.core import polling
 from raftnet.workers.pool import cluster as connection
 from tests.sharding.stores import clusters_of, store_of

@@ -5,8 +5,8 @@ import contextvars
 import unittest
 from unittest import mock
 
+from raftnet import shards
 from raftnet.client import Client, NoAnswerError
-from raftnet.client.admin import shards
 from raftnet.tasks import App, step, then
 from raftnet.tasks.steps import running
 from raftnet.workers.attempts import Cause

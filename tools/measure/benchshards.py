@@ -13,8 +13,8 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
+from raftnet import shards
 from raftnet.client import Client
-from raftnet.client.admin import shards
 from raftnet.errors import RaftnetError
 from raftnet.localcluster.shards import form_store
 from raftnet.wire import commands

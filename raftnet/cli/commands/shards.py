@@ -11,15 +11,15 @@ each shard that could not be updated.
 import argparse
 from collections.abc import Callable
 
+from raftnet import shards
 from raftnet.cli import arguments as kinds
 from raftnet.cli.commands import Commands, Section, argument
 from raftnet.cli.exitstatus import DONE, REFUSED
 from raftnet.cli.output import Output
-from raftnet.client.admin import shards
-from raftnet.client.calls.moves import MAX_SIZE, Move
 from raftnet.client.client import Client
 from raftnet.client.values.checks import key_name
 from raftnet.errors import MalformedError
+from raftnet.shards.moves import MAX_SIZE, Move
 from raftnet.wire.slots import slot_of
 from raftnet.wire.text.describevalues import describe_name, readable_size
 

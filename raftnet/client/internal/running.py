@@ -8,6 +8,7 @@ from typing import Any, NoReturn
 
 from raftnet.client.blocking.stopping import Stop
 from raftnet.client.calls import keys, leases
+from raftnet.client.calls.routing import Router
 from raftnet.client.calls.state import CallerState, HasQueues
 from raftnet.client.calls.steps import Operation, Question
 from raftnet.client.client import Client
@@ -37,6 +38,11 @@ def perform(client: Any, call: Callable[[CallerState], Operation[Any]]) -> Any:
     """Run the operation that `call` returns for the current thread or task, and return its result.
     With an AsyncClient, return an awaitable."""
     return client._perform(call(client._caller))
+
+
+def router_of(client: Any) -> Router:
+    """Return the Router for one operation that addresses shards itself."""
+    return client._router()
 
 
 def reserve_keys(client: Client, app: HasQueues) -> None:

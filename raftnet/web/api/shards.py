@@ -4,7 +4,7 @@ A sharded store consists of several clusters, its *shards*. Their addresses come
 own list of shards, so no request can make the process connect anywhere else.
 """
 
-from raftnet.client.admin import shards
+from raftnet import shards
 from raftnet.web.api import answers, nodes
 from raftnet.web.api.call import Call
 from raftnet.web.api.parameters import positive

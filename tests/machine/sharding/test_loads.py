@@ -5,11 +5,11 @@ import tempfile
 import tracemalloc
 import unittest
 
-from raftnet.client.calls.moveplans import group_of
 from raftnet.config import KIB, PagingConfig
 from raftnet.machine.paging.page import PagedBody
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.sharding import parcels
+from raftnet.shards.moveplans import group_of
 from raftnet.wire import (
     commands,
     jobs,

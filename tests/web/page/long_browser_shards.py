@@ -5,7 +5,7 @@
 
 import unittest
 
-from raftnet.client.admin import shards
+from raftnet import shards
 from raftnet.localcluster.shards import form_store
 from tests.sharding.stores import clusters_of
 from tests.web.page.browser import MISSING, PROGRAM, Browser

@@ -7,10 +7,10 @@ the other operators keep using it, which the surviving shards must withstand.
 from collections.abc import Iterator
 from typing import Any
 
-from raftnet.client.calls.recovery import Recovery
 from raftnet.client.calls.steps import Steps
 from raftnet.client.calls.store import Store
 from raftnet.errors import NoAnswerError, RefusedError
+from raftnet.shards.recovery import Recovery
 from raftnet.wire.shards import slots_in
 from raftnet.wire.slots import slot_of
 from tools.simulation.promises import InvariantError

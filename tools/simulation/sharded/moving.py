@@ -4,10 +4,10 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
-from raftnet.client.calls.moves import MAX_SIZE, Moves, deliver
 from raftnet.client.calls.steps import Steps
 from raftnet.client.calls.store import Store
 from raftnet.errors import NoAnswerError, RaftnetError, RefusedError
+from raftnet.shards.moves import MAX_SIZE, Moves, deliver
 from tools.simulation.promises import InvariantError
 from tools.simulation.sharded.process import Process
 

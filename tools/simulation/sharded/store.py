@@ -12,12 +12,13 @@ from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
-from raftnet.client.calls import moves, routing
+from raftnet.client.calls import routing
 from raftnet.client.core import routes
 from raftnet.machine.machine import Machine
 from raftnet.machine.sharding import parcels
 from raftnet.machine.snapshot import shardsection
 from raftnet.raft.entry import Entry
+from raftnet.shards import moves
 from raftnet.wire import moves as wiremoves
 from raftnet.wire import shards as wire
 from raftnet.wire.shards import ALL_SLOTS, slots_in

@@ -3,7 +3,7 @@
 `python3 -m unittest tests.web.page.tables.long_actions`; add `-k ROW` for one row.
 """
 
-from raftnet.client.admin import shards
+from raftnet import shards
 from raftnet.localcluster.shards import form_store
 from tests.sharding.stores import clusters_of
 from tests.support.steadyleader import STEADY_LEADER

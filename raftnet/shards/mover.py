@@ -11,11 +11,12 @@ import threading
 import time
 
 from raftnet.client.blocking.runner import Runner
-from raftnet.client.calls.moves import deliver
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.nodes import Nodes
+from raftnet.client.internal.running import perform, router_of
 from raftnet.errors import RaftnetError
 from raftnet.security.credentials import Credential
+from raftnet.shards.moves import deliver
 
 TIMEOUT_S = 8.0  # so that there is an error to show when `why` reports an old parcel
 RETRY_S = 0.5
@@ -33,7 +34,7 @@ def main() -> None:
     while True:
         try:
             # `deliver` sends the parcel to its target, and then deletes it at the source.
-            had_parcel = runner._perform(deliver(runner._router()))
+            had_parcel = perform(runner, lambda _: deliver(router_of(runner)))
             if not had_parcel:
                 os._exit(0)
         except RaftnetError as error:

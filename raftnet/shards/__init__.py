@@ -1,7 +1,11 @@
 """The functions behind `raftnet shards` and `GET /shards`. They are not part of the public library.
 
-Each takes a Client. `table` and `listed` also take an AsyncClient, and then return an awaitable. A
-generator of Steps yields requests, which `client._perform` sends.
+- moves.py: moves slots. moveplans.py chooses them, and moveroom.py checks that they fit.
+- recovery.py: takes a restored shard back, or gives up a lost one.
+- mover.py: the child process of a node that delivers a parcel.
+
+Each function here takes a Client. `table` and `listed` also take an AsyncClient, and then return an
+awaitable. A generator of Steps yields requests, which `_send` sends.
 
 A *store* is a set of clusters, its *shards*. Every name belongs to a *slot*, and the *map* says
 which shard owns each slot. A *view* is one shard's own copy of the map, with its number. A *parcel*
@@ -12,12 +16,13 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from raftnet.client.calls.moves import MAX_SIZE, Move, Moves
-from raftnet.client.calls.recovery import Recovery
 from raftnet.client.calls.routing import OTHER_SHARD_S
 from raftnet.client.calls.steps import Steps
 from raftnet.client.calls.store import LOOK_S, Store
+from raftnet.client.internal.running import perform, router_of
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError
+from raftnet.shards.moves import MAX_SIZE, Move, Moves
+from raftnet.shards.recovery import Recovery
 from raftnet.wire.shards import Shard
 from raftnet.wire.slots import SLOTS, slot_of
 
@@ -30,12 +35,17 @@ def _store(client: Any) -> Store:
     MalformedError if the client is set not to follow redirects."""
     if not client.endpoint.redirect:
         raise MalformedError("this command asks several clusters: omit --no-redirect")
-    return Store(client._router())
+    return Store(router_of(client))
+
+
+def _send(client: Any, steps: Steps[Any]) -> Any:
+    """Send the requests that `steps` yields, and return its result."""
+    return perform(client, lambda _: steps)
 
 
 def table(client: Any) -> Any:
     """Return a row for each shard. An unsharded cluster is shard 1."""
-    return client._perform(_table(_store(client)))
+    return _send(client, _table(_store(client)))
 
 
 def _table(store: Store) -> Steps[list[dict[str, Any]]]:
@@ -98,7 +108,7 @@ def listed(client: Any) -> Any:
     An unsharded cluster has the number 1 and an empty list. If the client's own cluster does not
     answer, but a map was found, the result is 0 and the shards of that map.
     """
-    return client._perform(_listed(_store(client)))
+    return _send(client, _listed(_store(client)))
 
 
 def _listed(store: Store) -> Steps[tuple[int, tuple[Shard, ...]]]:
@@ -121,7 +131,7 @@ def _listed(store: Store) -> Steps[tuple[int, tuple[Shard, ...]]]:
 
 def where(client: Any, names: list[bytes]) -> list[int]:
     """Return the number of the shard that owns each name, or that it is moving to."""
-    return client._perform(_where(_store(client), names))
+    return _send(client, _where(_store(client), names))
 
 
 def _where(store: Store, names: list[bytes]) -> Steps[list[int]]:
@@ -153,9 +163,10 @@ def _where(store: Store, names: list[bytes]) -> Steps[list[int]]:
 
 def add(client: Any, addresses: list[str]) -> tuple[int, list[str]]:
     """Add a shard. Returns its number, and a line about each shard that did not get the new map."""
-    client._nodes.takes_first_cluster = True  # its servers may include the new shard's nodes
     store = _store(client)
-    number = client._perform(store.add(addresses))
+    # The client's servers may include the new shard's nodes.
+    store.router.routes.home.takes_first_cluster = True
+    number = _send(client, store.add(addresses))
     return number, store.unsynced()
 
 
@@ -195,8 +206,8 @@ def _recover_and_sync(
     """
     store = _store(client)
     recovery = Recovery(store, addresses, time.time)
-    client._perform(steps(recovery))
-    client._perform(store.sync())
+    _send(client, steps(recovery))
+    _send(client, store.sync())
     return recovery.losses, store.unsynced()
 
 
@@ -240,9 +251,9 @@ def _move_and_sync(
 
     try:
         mover = Moves(store, max_size, note)
-        client._perform(make_steps(mover))
+        _send(client, make_steps(mover))
     except RefusedError:
         if done:
-            client._perform(store.look_and_sync())
+            _send(client, store.look_and_sync())
         raise
-    return client._perform(store.look_and_sync())
+    return _send(client, store.look_and_sync())

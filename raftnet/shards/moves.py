@@ -22,9 +22,6 @@ continues without the command.
 from collections.abc import Callable
 from typing import NamedTuple
 
-from raftnet.client.calls import moveplans, moveroom
-from raftnet.client.calls.moveplans import Group, Plan
-from raftnet.client.calls.moveroom import Problem, Rank, Space
 from raftnet.client.calls.routing import Router
 from raftnet.client.calls.steps import (
     Command,
@@ -36,6 +33,9 @@ from raftnet.client.calls.store import NOT_SHARDED, Store, refusal
 from raftnet.client.core.clocks import clock
 from raftnet.errors import NoAnswerError
 from raftnet.input.shellwords import name_words
+from raftnet.shards import moveplans, moveroom
+from raftnet.shards.moveplans import Group, Plan
+from raftnet.shards.moveroom import Problem, Rank, Space
 from raftnet.wire import moves
 from raftnet.wire.commands import Status
 from raftnet.wire.moves import INSTALLED, Load, Obstacle, Packed, Reason, Sizes

@@ -11,7 +11,7 @@
 from enum import IntEnum
 from typing import NamedTuple
 
-from raftnet.client.calls.moveplans import Group
+from raftnet.shards.moveplans import Group
 from raftnet.wire.moves import Load, Room, Totals
 from raftnet.wire.text.describevalues import describe_name, readable_size
 
