@@ -19,7 +19,7 @@ from raftnet.client.blocking.repeating import RepeatingThread, Wakeup
 from raftnet.client.blocking.stopping import END_S, Stop
 from raftnet.client.calls.acks import Confirm
 from raftnet.client.calls.consuming import FULL_WAIT_S, ConsumeLoop
-from raftnet.client.calls.steps import Items
+from raftnet.client.calls.operation import Items
 from raftnet.client.core.logs import warn
 from raftnet.client.core.process import FORKED, this_process
 from raftnet.client.values.receipts import LeasedMessage

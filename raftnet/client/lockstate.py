@@ -10,7 +10,7 @@ import os
 from typing import Any
 
 from raftnet.client.calls.locks import LockClaim
-from raftnet.client.calls.steps import Steps
+from raftnet.client.calls.operation import Steps
 from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.process import this_process

@@ -32,9 +32,9 @@ from collections import deque
 from collections.abc import Callable, Iterator
 
 from raftnet.client.blocking.link import Link
-from raftnet.client.blocking.pool import END_S
+from raftnet.client.blocking.connectionpool import END_S
 from raftnet.client.calls.routing import PAUSE_S_MAX
-from raftnet.client.calls.steps import Steps, pause
+from raftnet.client.calls.operation import Steps, pause
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import Read
 from raftnet.client.core.networkerrors import is_foreign

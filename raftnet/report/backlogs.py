@@ -12,8 +12,8 @@ a job whose message stays delayed until the application's database transaction c
 from typing import NamedTuple
 
 from raftnet.client.calls import cluster, keys, messages, queues
+from raftnet.client.calls.operation import Steps
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Steps
 from raftnet.client.values.checks import to_bytes
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.wire.queuecommands import Setting

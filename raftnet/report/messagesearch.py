@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from raftnet.client.calls.messages import listing, read_page
-from raftnet.client.calls.steps import Steps
+from raftnet.client.calls.operation import Steps
 from raftnet.client.internal.running import perform
 from raftnet.client.values.checks import queue_name
 from raftnet.input.searchtext import SearchText, Sieve, passes

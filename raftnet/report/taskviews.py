@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from raftnet.client.calls import messages
-from raftnet.client.calls.steps import Steps
+from raftnet.client.calls.operation import Steps
 from raftnet.client.values.checks import to_bytes
 from raftnet.errors import RefusedError
 from raftnet.report.clusterview import ClusterView, Finding

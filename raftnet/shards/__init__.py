@@ -16,8 +16,8 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from raftnet.client.calls.operation import Steps
 from raftnet.client.calls.routing import OTHER_SHARD_S
-from raftnet.client.calls.steps import Steps
 from raftnet.client.calls.store import LOOK_S, Store
 from raftnet.client.internal.running import perform, router_of
 from raftnet.errors import MalformedError, NoAnswerError, RefusedError

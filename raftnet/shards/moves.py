@@ -22,13 +22,8 @@ continues without the command.
 from collections.abc import Callable
 from typing import NamedTuple
 
+from raftnet.client.calls.operation import Command, Steps, pause, read
 from raftnet.client.calls.routing import Router
-from raftnet.client.calls.steps import (
-    Command,
-    Steps,
-    pause,
-    read,
-)
 from raftnet.client.calls.store import NOT_SHARDED, Store, refusal
 from raftnet.client.core.clocks import clock
 from raftnet.errors import NoAnswerError

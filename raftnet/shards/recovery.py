@@ -20,7 +20,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from raftnet.client.calls import restoring
-from raftnet.client.calls.steps import Command, Question, Steps, pause, read
+from raftnet.client.calls.operation import Command, Question, Steps, pause, read
 from raftnet.client.calls.store import LOOK_S, ROUNDS, Store, refusal
 from raftnet.client.core.authentication import TokenTooNewError
 from raftnet.errors import ErrorCode, NoAnswerError, RaftnetError, RefusedError

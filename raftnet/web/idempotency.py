@@ -30,7 +30,7 @@ from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, quote_from_bytes, unquote_to_bytes, urlencode
 
 from raftnet.client.aio.client import AsyncClient
-from raftnet.client.calls.steps import OPERATION_AT, Command, result_of
+from raftnet.client.calls.operation import OPERATION_AT, Command, result_of
 from raftnet.client.core.clocks import clock, session_clock
 from raftnet.client.internal import shardmap
 from raftnet.client.internal.idempotent import (

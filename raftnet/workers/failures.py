@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from raftnet.client.calls import execute, leases, queues
+from raftnet.client.calls.operation import Steps
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Steps
 from raftnet.client.core.logs import warn
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.endings import Ending

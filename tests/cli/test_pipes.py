@@ -19,7 +19,7 @@ from unittest import mock
 from raftnet.cli.lines import outputpipe
 from raftnet.cli.output import Output
 from raftnet.client import Client
-from raftnet.client.calls.steps import OPERATION_AT
+from raftnet.client.calls.operation import OPERATION_AT
 from raftnet.wire import commands, requests
 from raftnet.wire.operations import Operation
 from tests.cli.test_going_on import GoingOn

@@ -8,7 +8,7 @@ from unittest import mock
 
 from raftnet.client import AsyncClient, Message, NoAnswerError
 from raftnet.client.aio import cancelled, dequeuing
-from raftnet.client.calls.steps import OPERATION_AT
+from raftnet.client.calls.operation import OPERATION_AT
 from raftnet.errors import ErrorCode
 from raftnet.wire import requests
 from raftnet.wire.operations import Operation

@@ -13,8 +13,8 @@ from raftnet.client.calls import (
     queues,
 )
 from raftnet.client.calls.heldleases import HeldLeases
+from raftnet.client.calls.operation import Command, Items, Question, result_of
 from raftnet.client.calls.state import CallerState, ClientState
-from raftnet.client.calls.steps import Command, Items, Question, result_of
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.values.receipts import LeasedMessage

@@ -12,7 +12,7 @@ from unittest import mock
 
 from raftnet.client import Client, QueueSize
 from raftnet.client import client as clients
-from raftnet.client.blocking import pool
+from raftnet.client.blocking import connectionpool as pool
 from raftnet.client.calls import dequeues, queues
 from raftnet.client.core import clocks, liveness, timeouts
 from raftnet.client.core import session as sessions

@@ -9,7 +9,7 @@ from unittest import mock
 
 from raftnet.client import Client, NoAnswerError, RefusedError
 from raftnet.client.blocking.sockets import send_promptly
-from raftnet.client.calls.steps import Command, read_id
+from raftnet.client.calls.operation import Command, read_id
 from raftnet.client.core import leadersearch
 from raftnet.client.core.replacement import ReplacingSession
 from raftnet.client.core.session import ClientSession

@@ -19,7 +19,7 @@ from raftnet.client import (
     RaftnetError,
     RefusedError,
 )
-from raftnet.client.calls.steps import Command
+from raftnet.client.calls.operation import Command
 from raftnet.errors import ErrorCode
 from raftnet.security.credentials import format_url, read_url
 from raftnet.wire import moves

@@ -6,8 +6,8 @@ As in broken_raft.py, each function turns the real code into the broken one.
 from unittest.mock import patch
 
 from raftnet.client.calls import restoring, routing
+from raftnet.client.calls.operation import Command
 from raftnet.client.calls.routing import Router
-from raftnet.client.calls.steps import Command
 from raftnet.errors import NoAnswerError
 from raftnet.machine.machine import Machine
 from raftnet.machine.operations.handlers import OK

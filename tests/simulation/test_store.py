@@ -3,7 +3,7 @@
 import unittest
 from unittest import mock
 
-from raftnet.client.calls.steps import OPERATION_AT
+from raftnet.client.calls.operation import OPERATION_AT
 from raftnet.wire.frames import Kind
 from raftnet.wire.operations import Operation
 from tests.thorough import only_thorough

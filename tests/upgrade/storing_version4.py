@@ -19,7 +19,7 @@ import sys
 
 from raftnet import shards as store
 from raftnet.client import Client, Credential, Endpoint, RefusedError
-from raftnet.client.calls.steps import Command, read
+from raftnet.client.calls.operation import Command, read
 from raftnet.localcluster.webprocess import WebProcess
 from raftnet.security.generating import create_secret
 from raftnet.wire import moves, shards

@@ -17,8 +17,8 @@ from itertools import batched
 
 from raftnet.cli.exports.jobstate import JobState
 from raftnet.cli.exports.records import Lines
+from raftnet.client.calls.operation import read
 from raftnet.client.calls.redriving import IN_EVERY_CALL
-from raftnet.client.calls.steps import read
 from raftnet.client.client import Client
 from raftnet.client.internal.running import perform
 from raftnet.limits import MIB, MachineConfig, WireConfig

@@ -18,8 +18,8 @@ from raftnet.cli.exports.positions import QueueImport
 from raftnet.cli.exports.records import Header, Key, Messages, QueueSettings, Subscription
 from raftnet.cli.output import Output
 from raftnet.client.calls import schedules
+from raftnet.client.calls.operation import Command
 from raftnet.client.calls.queues import read_changed
-from raftnet.client.calls.steps import Command
 from raftnet.client.calls.topics import as_text
 from raftnet.client.client import Client
 from raftnet.client.internal.running import perform

@@ -14,7 +14,7 @@ import zlib
 from typing import NamedTuple
 
 from raftnet.cli.exports.records import Messages
-from raftnet.client.calls.steps import Command
+from raftnet.client.calls.operation import Command
 from raftnet.client.calls.topics import as_text
 from raftnet.client.calls.transactions import ABSENT
 from raftnet.client.client import Client

@@ -21,8 +21,8 @@ from raftnet.client.aio.slots import CallSlot
 from raftnet.client.calls import returns
 from raftnet.client.calls.acks import AckPipeline, fail_next_call, is_moved
 from raftnet.client.calls.heldleases import HeldLeases
+from raftnet.client.calls.operation import Command, Resumes
 from raftnet.client.calls.prefixes import named_result
-from raftnet.client.calls.steps import Command, Resumes
 from raftnet.client.core.clocks import clock
 from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire.requests import Reply

@@ -23,7 +23,7 @@ from typing import Any, NamedTuple
 from raftnet.client.aio.link import AsyncLink
 from raftnet.client.aio.slots import CallSlot
 from raftnet.client.calls import returns
-from raftnet.client.calls.steps import OPERATION_AT, Command, follow
+from raftnet.client.calls.operation import OPERATION_AT, Command, follow
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.session import RESEND_S
 from raftnet.errors import NoAnswerError, RaftnetError

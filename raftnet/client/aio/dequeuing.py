@@ -17,8 +17,8 @@ from typing import Any, Protocol
 
 from raftnet.client.aio.links import Links
 from raftnet.client.calls import leases
+from raftnet.client.calls.operation import OPERATION_AT, Command, follow
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import OPERATION_AT, Command, follow
 from raftnet.client.core import logs
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.messages import Message

@@ -5,9 +5,9 @@ until its reply arrives. The base class keeps the new ones in `_unsent`, and in 
 were refused because their queue has moved to another shard.
 
 While replies are missing, the loop holds a *channel*: a connection (`link`) with a session
-(pool.py). The loop cannot read replies while a job runs. So during a long job a background thread
-reads them, and sends the acknowledgements again if the leader has changed. The lock is held
-whenever the channel is used, never while the program's code runs.
+(connectionpool.py). The loop cannot read replies while a job runs. So during a long job a
+background thread reads them, and sends the acknowledgements again if the leader has changed. The
+lock is held whenever the channel is used, never while the program's code runs.
 """
 
 import contextlib
@@ -16,14 +16,14 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-from raftnet.client.blocking.pool import Channel, Pool
+from raftnet.client.blocking.connectionpool import Channel, Pool
 from raftnet.client.blocking.repeating import RepeatingThread
 from raftnet.client.blocking.stopping import END_S
 from raftnet.client.calls import returns
 from raftnet.client.calls.acks import AckPipeline, fail_next_call, is_moved
 from raftnet.client.calls.heldleases import HeldLeases
+from raftnet.client.calls.operation import Command, Resumes
 from raftnet.client.calls.prefixes import named_result
-from raftnet.client.calls.steps import Command, Resumes
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.networkerrors import NO_ANSWER
 from raftnet.client.core.process import this_process

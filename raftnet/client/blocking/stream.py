@@ -1,9 +1,9 @@
 """A stream of messages into one queue, pipelined: many are in flight at once.
 
-A stream has its own *channel*, a connection (`link`) from the pool (pool.py). One *turn* sends and
-receives once on it. The stream's *session* gives each message a sequence number, so that a retry
-enqueues it only once. Each message is a separate command, so its number does not depend on how
-commands are packed into requests. The session moves between shards together with its queue's
+A stream has its own *channel*, a connection (`link`) from the pool (connectionpool.py). One *turn*
+sends and receives once on it. The stream's *session* gives each message a sequence number, so that
+a retry enqueues it only once. Each message is a separate command, so its number does not depend on
+how commands are packed into requests. The session moves between shards together with its queue's
 *slot*, the group of names that the queue belongs to (core/slotsessions.py).
 
 The program may make other calls during the stream: between two ids, or in the iterator of the

@@ -22,7 +22,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from raftnet.client.calls.heldleases import HeldLeases
-from raftnet.client.calls.steps import Command, Resumes
+from raftnet.client.calls.operation import Command, Resumes
 from raftnet.client.core.networkerrors import NO_ANSWER
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.process import this_process

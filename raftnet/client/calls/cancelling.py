@@ -17,8 +17,8 @@ from collections.abc import Iterable, Sequence
 from raftnet.client.calls import keys, leases, messages, stepreader, workflows
 from raftnet.client.calls.execute import execute
 from raftnet.client.calls.keylisting import list_keys
+from raftnet.client.calls.operation import Steps
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Steps
 from raftnet.client.values.checks import U64_MAX, queue_name
 from raftnet.client.values.endings import CANCELLED
 from raftnet.client.values.messages import IdOutcomes

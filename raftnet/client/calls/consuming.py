@@ -26,9 +26,9 @@ from typing import Any
 from raftnet.client.calls import dequeues, leases
 from raftnet.client.calls.acks import AckPipeline, Confirm
 from raftnet.client.calls.heldleases import HeldLeases
+from raftnet.client.calls.operation import Command, Items, Request, Steps
 from raftnet.client.calls.retrying import RetryRule, is_transient
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Command, Items, Request, Steps
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.renewals import retry_pause_s

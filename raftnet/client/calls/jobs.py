@@ -11,8 +11,8 @@ from collections.abc import Callable
 from typing import Any, NamedTuple, NoReturn, Self
 
 from raftnet.client.calls import cancelling, enqueues, keys, messages, sendrole, workflows
+from raftnet.client.calls.operation import Command, Question, Steps
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Command, Question, Steps
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.arguments import check_callback, flag
 from raftnet.client.values.checks import check_ids, milliseconds

@@ -9,8 +9,8 @@ import re
 from collections.abc import Iterable
 
 from raftnet.client.calls import queues
+from raftnet.client.calls.operation import Command, Operation, Steps
 from raftnet.client.calls.state import CallerState, ClientState
-from raftnet.client.calls.steps import Command, Operation, Steps
 from raftnet.client.values.checks import queue_name
 from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
 from raftnet.input.quoting import shown

@@ -2,7 +2,7 @@
 
 from raftnet.client.calls import keys
 from raftnet.client.calls.keys import KeyRow
-from raftnet.client.calls.steps import Steps
+from raftnet.client.calls.operation import Steps
 
 
 def list_keys(prefix: str | bytes, local: str | None = None) -> Steps[list[KeyRow]]:

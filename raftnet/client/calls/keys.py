@@ -7,8 +7,8 @@ linearizable.
 from itertools import repeat
 
 from raftnet.client.calls.cluster import read_log
+from raftnet.client.calls.operation import Command, Items, ItemSteps, Question, Steps, read
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Command, Items, ItemSteps, Question, Steps, read
 from raftnet.client.calls.transactions import ABSENT, key_condition
 from raftnet.client.core.routes import Routes
 from raftnet.client.values.checks import (

@@ -6,7 +6,7 @@ A pause stops the deliveries to a queue's consumers. It does not stop a topic's 
 from typing import Any
 
 from raftnet.client.calls import queues, topics
-from raftnet.client.calls.steps import Steps
+from raftnet.client.calls.operation import Steps
 from raftnet.client.values.settings import setting_values
 from raftnet.errors import StateRefusedError
 from raftnet.input.quoting import shown

@@ -10,8 +10,8 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable
 
 from raftnet.client.calls import keys, messages, queues
+from raftnet.client.calls.operation import Steps
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Steps
 from raftnet.client.calls.topics import as_text
 from raftnet.client.values.arguments import checked_limit
 from raftnet.client.values.checks import check_ids, queue_name, to_bytes

@@ -12,7 +12,7 @@ from typing import Any
 
 from raftnet.client.calls import keys, sendrole
 from raftnet.client.calls.jobs import JobBase, can_only_send, deadline_after, job_error
-from raftnet.client.calls.steps import Steps
+from raftnet.client.calls.operation import Steps
 from raftnet.client.core.clocks import clock
 from raftnet.client.values.arguments import check_callback, flag, several, wrong_type
 from raftnet.client.values.checks import check_ids

@@ -11,7 +11,7 @@ of a timeout, such as "no leader", and is empty for other errors.
 
 from collections.abc import Callable
 
-from raftnet.client.calls.steps import OPERATION_AT
+from raftnet.client.calls.operation import OPERATION_AT
 from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.nodes import Nodes

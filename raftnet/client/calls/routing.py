@@ -1,7 +1,7 @@
 """Router: sends one call to the shard that owns its names, and follows moves.
 
-Its methods are generators that yield requests and are sent their results (steps.py). Each request
-names its shard, as a Nodes object.
+Its methods are generators that yield requests and are sent their results (operation.py). Each
+request names its shard, as a Nodes object.
 
 A shard answers MOVED if it does not own a name. The router then reads that shard's map, and the map
 of each owner that a map names, until a shard names itself. Only then is the command sent again, as
@@ -26,8 +26,7 @@ import contextlib
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import (
+from raftnet.client.calls.operation import (
     OPERATION_AT,
     READ_AT,
     Command,
@@ -36,6 +35,7 @@ from raftnet.client.calls.steps import (
     pause,
     split_part,
 )
+from raftnet.client.calls.state import CallerState
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.exchange import Exchange
 from raftnet.client.core.networkerrors import NO_ANSWER

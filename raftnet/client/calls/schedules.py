@@ -5,8 +5,8 @@ its message.
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
+from raftnet.client.calls.operation import Command, Steps, read
 from raftnet.client.calls.queues import read_changed
-from raftnet.client.calls.steps import Command, Steps, read
 from raftnet.client.calls.topics import as_text, read_pages
 from raftnet.client.calls.transactions import check_priority
 from raftnet.client.values.checks import (

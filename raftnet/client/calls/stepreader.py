@@ -14,7 +14,7 @@ from typing import NamedTuple
 from raftnet.client.calls import keys
 from raftnet.client.calls.keylisting import list_keys
 from raftnet.client.calls.keys import KeyRow
-from raftnet.client.calls.steps import Steps
+from raftnet.client.calls.operation import Steps
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.messages import KeyItem
 from raftnet.client.values.storedsteps import Entries, Head, unread_children

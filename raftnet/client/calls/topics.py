@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from typing import Any
 
+from raftnet.client.calls.operation import Command, Steps, read
 from raftnet.client.calls.queues import read_changed
-from raftnet.client.calls.steps import Command, Steps, read
 from raftnet.client.values.checks import queue_name
 from raftnet.wire import topics
 from raftnet.wire.pages import ROWS_MAX, Cursor

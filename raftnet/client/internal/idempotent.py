@@ -28,9 +28,9 @@ from raftnet.client.aio.links import Links
 from raftnet.client.aio.queue import AsyncQueue
 from raftnet.client.calls import dequeues, leases
 from raftnet.client.calls.acks import is_moved
+from raftnet.client.calls.operation import OPERATION_AT, Command, Question
 from raftnet.client.calls.prefixes import explained
 from raftnet.client.calls.state import CallerState, ClientState
-from raftnet.client.calls.steps import OPERATION_AT, Command, Question
 from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.nodes import Nodes

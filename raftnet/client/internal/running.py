@@ -8,9 +8,9 @@ from typing import Any, NoReturn
 
 from raftnet.client.blocking.stopping import Stop
 from raftnet.client.calls import keys, leases
+from raftnet.client.calls.operation import Operation, Question
 from raftnet.client.calls.routing import Router
 from raftnet.client.calls.state import CallerState, HasQueues
-from raftnet.client.calls.steps import Operation, Question
 from raftnet.client.client import Client
 from raftnet.client.queue import Queue
 from raftnet.client.values.checks import key_name, queue_name

@@ -8,7 +8,7 @@ slash, decides its slot (wire/slots.py).
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.aio.runner import Guard
 from raftnet.client.calls import queues
-from raftnet.client.calls.steps import Question, follow
+from raftnet.client.calls.operation import Question, follow
 from raftnet.client.core.shardsearch import LOCAL_MAP, read_view
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import decode_status

@@ -10,7 +10,7 @@ A *piece* is a command without its length prefix, so its first byte is the numbe
 LISTS has the numbers of the commands that are transactions.
 """
 
-from raftnet.client.calls.steps import OPERATION_AT
+from raftnet.client.calls.operation import OPERATION_AT
 from raftnet.errors import MalformedError
 from raftnet.wire import commands, queueresults, transactions
 from raftnet.wire.commands import Status

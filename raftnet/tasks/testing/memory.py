@@ -29,7 +29,7 @@ from raftnet.client import (
 from raftnet.client.calls import cancelling
 from raftnet.client.calls.consuming import LoopSteps
 from raftnet.client.calls.heldleases import HeldLeases
-from raftnet.client.calls.steps import PAUSE, Command, Question, result_of
+from raftnet.client.calls.operation import PAUSE, Command, Question, result_of
 from raftnet.client.calls.workflows import remove_leftovers
 from raftnet.client.values.receipts import is_acknowledged
 from raftnet.client.values.times import Time

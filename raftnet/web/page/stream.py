@@ -17,7 +17,7 @@ import time
 from collections.abc import AsyncGenerator
 from typing import Self
 
-from raftnet.client.calls.steps import OwnPart
+from raftnet.client.calls.operation import OwnPart
 from raftnet.report.jsonforms import Object
 from raftnet.web.http.messages import Problem
 from raftnet.web.observer.clusterreport import ClusterReport

@@ -23,7 +23,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from raftnet.client.calls import keys, messages, stepreader
-from raftnet.client.calls.steps import Steps
+from raftnet.client.calls.operation import Steps
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.results import JobOutcome, JobProgress
 from raftnet.client.values.storedsteps import Entries

@@ -5,8 +5,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from raftnet.client.aio.client import AsyncClient
+from raftnet.client.calls.operation import Command, Question
 from raftnet.client.calls.retrying import PAUSE_S_MIN
-from raftnet.client.calls.steps import Command, Question
 from raftnet.errors import NoAnswerError, RefusedError
 from raftnet.workers.job.outages import Retries
 

@@ -13,8 +13,8 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from raftnet.client.base import ClientBase
+from raftnet.client.calls.operation import OPERATION_AT, READ_AT, Command, Question
 from raftnet.client.calls.retrying import PAUSE_S_MIN, RetryRule, may_heal
-from raftnet.client.calls.steps import OPERATION_AT, READ_AT, Command, Question
 from raftnet.client.client import Client
 from raftnet.client.core.logs import warn
 from raftnet.client.core.nodes import Nodes

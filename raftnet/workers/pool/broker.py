@@ -12,10 +12,10 @@ from typing import Any
 from raftnet.client.calls import leases
 from raftnet.client.calls.dequeues import WAIT_PIECE_S
 from raftnet.client.calls.heldleases import lost_text
+from raftnet.client.calls.operation import Steps
 from raftnet.client.calls.queues import describe
 from raftnet.client.calls.retrying import may_heal
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Steps
 from raftnet.client.core.authentication import is_shut_out
 from raftnet.client.values.checks import queue_name
 from raftnet.client.values.receipts import LeasedMessage

@@ -13,10 +13,10 @@ from typing import Any
 from raftnet.client.aio.runner import AsyncRunner
 from raftnet.client.base import ClientBase
 from raftnet.client.calls import queues
+from raftnet.client.calls.operation import Command, Operation, Request, follow
 from raftnet.client.calls.retrying import RetryRule, is_transient
 from raftnet.client.calls.routing import OTHER_SHARD_S
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Command, Operation, Request, follow
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.values.checks import queue_name

@@ -11,7 +11,7 @@ whose queues and keys are not all on that shard is not sent, and gets the status
 from typing import NamedTuple
 
 from raftnet.client.aio.runner import AsyncRunner
-from raftnet.client.calls.steps import OPERATION_AT, Resumes
+from raftnet.client.calls.operation import OPERATION_AT, Resumes
 from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import FRAME_COMMAND_BYTES_MAX, FRAME_COMMANDS_MAX
 from raftnet.errors import MalformedError, NoAnswerError

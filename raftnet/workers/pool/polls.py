@@ -4,9 +4,9 @@ calls/cancelling.py explains the keys `QUEUE/stop/ID` and `QUEUE/stopped/ID` tha
 """
 
 from raftnet.client.calls import cancelling, messages, workflows
+from raftnet.client.calls.operation import Steps
 from raftnet.client.calls.retrying import may_heal
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Steps
 from raftnet.client.values.checks import queue_name
 from raftnet.errors import RaftnetError
 from raftnet.wire.listings import Listed, Query, State

@@ -12,8 +12,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from raftnet.client.calls import cancelling, leases, workflows
+from raftnet.client.calls.operation import OPERATION_AT, Command
 from raftnet.client.calls.queues import describe
-from raftnet.client.calls.steps import OPERATION_AT, Command
 from raftnet.client.values.checks import milliseconds, queue_name, to_bytes
 from raftnet.client.values.endings import ACK, CANCELLED, Ending
 from raftnet.client.values.receipts import default_consumer, read_leased

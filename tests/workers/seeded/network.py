@@ -8,7 +8,7 @@ import types
 
 from raftnet.client import EntryKind
 from raftnet.client.calls import returns
-from raftnet.client.calls.steps import Command, follow, result_of
+from raftnet.client.calls.operation import Command, follow, result_of
 from raftnet.errors import NoAnswerError
 from raftnet.raft.entry import encode_entry
 from raftnet.tasks.testing.memory import MemoryClient

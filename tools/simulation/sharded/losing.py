@@ -7,7 +7,7 @@ the other operators keep using it, which the surviving shards must withstand.
 from collections.abc import Iterator
 from typing import Any
 
-from raftnet.client.calls.steps import Steps
+from raftnet.client.calls.operation import Steps
 from raftnet.client.calls.store import Store
 from raftnet.errors import NoAnswerError, RefusedError
 from raftnet.shards.recovery import Recovery

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
-from raftnet.client.calls.steps import Steps
+from raftnet.client.calls.operation import Steps
 from raftnet.client.calls.store import Store
 from raftnet.errors import NoAnswerError, RaftnetError, RefusedError
 from raftnet.shards.moves import MAX_SIZE, Moves, deliver

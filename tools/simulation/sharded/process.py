@@ -7,9 +7,9 @@ import itertools
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
+from raftnet.client.calls.operation import PAUSE, Command, Steps, pause, result_of
 from raftnet.client.calls.routing import Router
 from raftnet.client.calls.state import CallerState, ClientState
-from raftnet.client.calls.steps import PAUSE, Command, Steps, pause, result_of
 from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.exchange import Read
 from raftnet.client.core.nodes import Nodes

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from raftnet.client.calls import keys
-from raftnet.client.calls.steps import Command, Question, Steps
+from raftnet.client.calls.operation import Command, Question, Steps
 from raftnet.client.core.session import ClientSession
 from raftnet.client.watching import GONE, KEY, WatchExchange
 from raftnet.errors import ErrorCode, RefusedError

@@ -6,9 +6,9 @@ names and ages of those keys, or for a queue's groups. A *gap* is a sentence abo
 
 from raftnet.client.calls import cluster, queues
 from raftnet.client.calls.keylisting import list_keys
+from raftnet.client.calls.operation import Question, Steps
 from raftnet.client.calls.routing import LISTING_S, Router
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Question, Steps
 from raftnet.errors import RaftnetError
 from raftnet.wire import surveys
 from raftnet.wire.frames import Kind

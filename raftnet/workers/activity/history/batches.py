@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from raftnet.client.calls import cluster, keys
 from raftnet.client.calls.execute import execute
+from raftnet.client.calls.operation import Steps, pause
 from raftnet.client.calls.state import CallerState
-from raftnet.client.calls.steps import Steps, pause
 from raftnet.client.values.checks import queue_name, to_bytes
 from raftnet.errors import ErrorCode, RefusedError, StateRefusedError
 from raftnet.wire.commands import Status

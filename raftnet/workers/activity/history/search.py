@@ -14,7 +14,7 @@ from collections.abc import Callable
 from operator import attrgetter
 from typing import NamedTuple
 
-from raftnet.client.calls.steps import Steps
+from raftnet.client.calls.operation import Steps
 from raftnet.client.values.checks import to_bytes
 from raftnet.errors import MalformedError
 from raftnet.input.quoting import shown
