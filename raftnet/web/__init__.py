@@ -9,6 +9,6 @@ joining/    sends the commands of concurrent requests as one
 sqs/        the protocol of Amazon SQS
 observer/   polls all nodes, for the dashboard and for monitoring
 metrics/    the Prometheus metrics
-page/       the dashboard, with its files in static/
+dashboard/  the dashboard, with its files in static/
 streams/    streams of changes, which a reader can resume
 """

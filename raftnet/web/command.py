@@ -47,13 +47,13 @@ from raftnet.web.api.table import ROUTES
 from raftnet.web.auth.callers import CALLERS_MAX, Callers
 from raftnet.web.auth.crosssite import ALLOW, Guard
 from raftnet.web.auth.tokendispatcher import TokenDispatcher
+from raftnet.web.dashboard.othershards import OtherShards
+from raftnet.web.dashboard.rings import default_folder, default_path
+from raftnet.web.dashboard.routes import ROUTES as PAGE_ROUTES
+from raftnet.web.dashboard.stream import Stream
 from raftnet.web.http.limits import Limits
 from raftnet.web.http.messages import Request, Work
 from raftnet.web.http.server import HttpServer
-from raftnet.web.page.othershards import OtherShards
-from raftnet.web.page.rings import default_folder, default_path
-from raftnet.web.page.routes import ROUTES as PAGE_ROUTES
-from raftnet.web.page.stream import Stream
 from raftnet.web.service import Service
 from raftnet.web.shares import Shares
 from raftnet.web.sqs.dispatcher import Dispatcher, is_aws_request

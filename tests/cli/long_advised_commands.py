@@ -35,11 +35,11 @@ from raftnet.localcluster.processes import (
 )
 from raftnet.report import why
 from raftnet.report.clusterview import ClusterView
+from raftnet.web.dashboard.events import Events
+from raftnet.web.dashboard.moment import moment_object
+from raftnet.web.dashboard.rings import Rings
+from raftnet.web.dashboard.sentences import finding_object
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
-from raftnet.web.page.events import Events
-from raftnet.web.page.moment import moment_object
-from raftnet.web.page.rings import Rings
-from raftnet.web.page.sentences import finding_object
 from tests.support import bytecode, forks
 
 setUpModule = forks.instead_of_starts
@@ -260,7 +260,7 @@ class GrowingTest(PastingCase):
         self.assert_grown()
         self.assertEqual(files(), before)
 
-    @runs("report/findings.py:tolerance", "web/page/moment.py:moment_object")
+    @runs("report/findings.py:tolerance", "web/dashboard/moment.py:moment_object")
     def test_too_few_voters(self):
         command = self.advised(self.servers, "tolerates_nothing")
         look = why.look_around(endpoint_of(self.servers), WAIT_S)

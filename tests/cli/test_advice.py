@@ -44,7 +44,7 @@ class CoverageTest(unittest.TestCase):
                 judges = not path.startswith("cli/") or path == "cli/commands/cluster.py"
                 if spelled.search(text) or judges and client.search(text):
                     found.add(declared.get(node, path))
-        for path in (PACKAGE / "web/page/static").iterdir():
+        for path in (PACKAGE / "web/dashboard/static").iterdir():
             text = path.read_text("utf-8")
             if spelled.search(text) or client.search(text):
                 found.add(path.name)

@@ -97,7 +97,7 @@ class Installed(unittest.TestCase):
                 found.add(path.relative_to(ROOT).as_posix())
         found |= {
             path.name
-            for path in (ROOT / "raftnet/web/page/static").iterdir()
+            for path in (ROOT / "raftnet/web/dashboard/static").iterdir()
             if OF_A_CHECKOUT.search(path.read_text("utf-8"))
         }
         # These two adapt their texts as they print them, which the test above checks.

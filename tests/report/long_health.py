@@ -19,8 +19,8 @@ from raftnet import AsyncClient, Client
 from raftnet.cli.commandline import main
 from raftnet.client.core.unreachable import stay_silent
 from raftnet.errors import RaftnetError
+from raftnet.web.dashboard.headlines import finding_objects
 from raftnet.web.observer.observer import Observer
-from raftnet.web.page.headlines import finding_objects
 from tests.report.test_health import WorldsCase
 from tests.report.worlds import Fate, World
 from tests.support import forks

@@ -10,8 +10,8 @@ from raftnet.node.serving.queuenotes import DEAD_LETTERS_NEW_MS, NO_CONSUMER_MS
 from raftnet.report import backlogs, shardfindings, syncfindings
 from raftnet.report.clusterview import Finding
 from raftnet.report.kinds import FAILING, KINDS, WELL
+from raftnet.web.dashboard.headlines import finding_objects
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
-from raftnet.web.page.headlines import finding_objects
 from raftnet.wire.memory import MemoryUse
 from raftnet.wire.statistics import Limit
 from raftnet.wire.stuckschedules import LATE_S

@@ -9,8 +9,8 @@ from raftnet.client.internal.running import perform
 from raftnet.node.serving.queuepages import QueuePage
 from raftnet.report import backlogs, why
 from raftnet.tasks.testing.memory import MemoryClient
+from raftnet.web.dashboard.headlines import finding_objects
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
-from raftnet.web.page.headlines import finding_objects
 from raftnet.wire.frames import Kind
 from raftnet.wire.statistics import (
     NUMBERS,

@@ -3,8 +3,8 @@
 import unittest
 
 from raftnet.report import why
-from raftnet.web.page.headlines import _is_problem
-from raftnet.web.page.sentences import finding_object
+from raftnet.web.dashboard.headlines import _is_problem
+from raftnet.web.dashboard.sentences import finding_object
 from raftnet.wire import kvcommands
 from raftnet.wire.statistics import NUMBERS, Limit, Statistics, Table
 from tests.report.test_largest import WhyCase

@@ -9,8 +9,8 @@ from unittest import mock
 
 from raftnet.report import absences, why
 from raftnet.report.clusterview import Look
+from raftnet.web.dashboard.headlines import finding_objects
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
-from raftnet.web.page.headlines import finding_objects
 from tests.report.test_why import Play
 from tests.report.worlds import Fate, World, random_world
 

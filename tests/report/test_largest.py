@@ -10,9 +10,9 @@ from raftnet.config import Config, MachineConfig
 from raftnet.node.serving import figures, largestkeys, queuepages
 from raftnet.report import why
 from raftnet.report.clusterview import Finding, Look
+from raftnet.web.dashboard.sentences import finding_object
 from raftnet.web.metrics.scraper import _pieces
 from raftnet.web.metrics.table import Scrape
-from raftnet.web.page.sentences import finding_object
 from raftnet.wire import (
     commands,
     jobs,

@@ -8,8 +8,8 @@ from raftnet.report.clusterview import Look
 from raftnet.report.shardfindings import Checked
 from raftnet.report.storeview import merged, split
 from raftnet.report.why import explain
+from raftnet.web.dashboard.headlines import finding_objects
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
-from raftnet.web.page.headlines import finding_objects
 from raftnet.wire.requests import MemberStatus, NodeStatus
 from raftnet.wire.shards import LOST_ID, Label, Shard, ShardMap, View
 from raftnet.wire.slots import SLOTS

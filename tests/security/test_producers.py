@@ -15,7 +15,7 @@ from raftnet.client import Client, ErrorCode, JobError, RefusedError, Role
 from raftnet.security.credentials import read_url
 from raftnet.tasks.delivery import oncommit
 from raftnet.web.api.table import ROUTES
-from raftnet.web.page.routes import ROUTES as PAGE_ROUTES
+from raftnet.web.dashboard.routes import ROUTES as PAGE_ROUTES
 from raftnet.web.sqs.dispatcher import OPERATIONS
 from raftnet.wire.reservedkeys import SQS_QUEUE
 from tests.client import asyncface

@@ -10,8 +10,8 @@ from raftnet import shards
 from raftnet.client import Client
 from raftnet.client.core.clocks import clock
 from raftnet.report.kinds import NOW, SOON, WELL
+from raftnet.web.dashboard.othershards import OtherShards, with_other_shards
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
-from raftnet.web.page.othershards import OtherShards, with_other_shards
 from tests.report.test_why import Play
 from tests.sharding.stores import WAIT_S, store_of
 from tests.support import forks, launch

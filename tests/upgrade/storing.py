@@ -146,7 +146,7 @@ def ask(address: str, request: str) -> str:
 def plot_lines(path: str, now: float) -> dict:
     """Every point of a plots file as seen at that time, by queue and step. Failures are left out
     if there are none, as in the files of 0.1.0."""
-    from raftnet.web.page.rings import STEPS, Rings  # ea093b1 has no web process
+    from raftnet.web.dashboard.rings import STEPS, Rings  # ea093b1 has no web process
 
     with Rings(path) as rings:
         return {

@@ -22,8 +22,8 @@ from raftnet.raft.entry import EntryKind
 from raftnet.storage.disk import Disk
 from raftnet.storage.records import HEADER_BYTES, decode_header
 from raftnet.storage.snapshot import SnapshotFile
-from raftnet.web.page.events import Events
-from raftnet.web.page.rings import Rings
+from raftnet.web.dashboard.events import Events
+from raftnet.web.dashboard.rings import Rings
 from raftnet.wire import commands, requests
 from raftnet.wire.operations import OPERATION_SINCE, SERVED_SINCE, STATE_VERSION
 from raftnet.wire.queuecommands import Expired, Setting

@@ -3,7 +3,7 @@
 import json
 import unittest
 
-from raftnet.web.page.sentences import finding_object
+from raftnet.web.dashboard.sentences import finding_object
 from tests.support import forks
 from tests.support.launch import mqclient
 from tests.web.nodes import NodesCase

@@ -12,9 +12,9 @@ from raftnet.errors import NoAnswerError
 from raftnet.web.api.api import Api
 from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
+from raftnet.web.dashboard.routes import ROUTES as PAGE_ROUTES
+from raftnet.web.dashboard.stream import Stream
 from raftnet.web.observer import asking, contact, scans
-from raftnet.web.page.routes import ROUTES as PAGE_ROUTES
-from raftnet.web.page.stream import Stream
 from raftnet.web.service import Service
 from raftnet.wire.auth import ROOT_GRANT
 from raftnet.wire.frames import Kind

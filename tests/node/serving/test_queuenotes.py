@@ -11,8 +11,8 @@ from raftnet.cli.commands import cluster
 from raftnet.errors import NoAnswerError
 from raftnet.node.serving.queuepages import QueuePage
 from raftnet.report import why
+from raftnet.web.dashboard.headlines import finding_objects
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
-from raftnet.web.page.headlines import finding_objects
 from raftnet.wire import commands, messagecommands, queuecommands, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.queuenotes import notes_in

@@ -23,10 +23,10 @@ from raftnet.web.api.table import ROUTES
 from raftnet.web.auth import callers, tokenwatch
 from raftnet.web.auth.callers import Callers
 from raftnet.web.auth.tokenheader import token_of
+from raftnet.web.dashboard.routes import ROUTES as PAGE_ROUTES
 from raftnet.web.http.heads import read_head
 from raftnet.web.http.limits import Limits
 from raftnet.web.http.messages import Problem, Request
-from raftnet.web.page.routes import ROUTES as PAGE_ROUTES
 from raftnet.web.service import Service
 from raftnet.wire.auth import ROOT_GRANT
 from tests.support import timelimits

@@ -12,7 +12,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 from raftnet.localcluster.processes import wait_until
-from raftnet.web.page.rings import ALL, POINTS, STEPS, Point, Rings
+from raftnet.web.dashboard.rings import ALL, POINTS, STEPS, Point, Rings
 from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.whole import Whole
 

@@ -5,11 +5,11 @@ import uuid
 from raftnet.machine.contents.queues import GONE_MAX
 from raftnet.node.serving.queuenotes import NO_CONSUMER_MS
 from raftnet.node.serving.queuepages import RECENT_MS, QueuePage
+from raftnet.web.dashboard.recorder import Recorder
+from raftnet.web.dashboard.rings import ALL, STEPS, Point
 from raftnet.web.metrics.rising import Rising
 from raftnet.web.metrics.scraper import _rows
 from raftnet.web.observer.counters import Counters
-from raftnet.web.page.recorder import Recorder
-from raftnet.web.page.rings import ALL, STEPS, Point
 from raftnet.wire import commands, queuecommands
 from raftnet.wire.celeryqueues import BACKLOG_MS
 from raftnet.wire.queuenotes import notes_in

@@ -5,9 +5,9 @@ import re
 import unittest
 from pathlib import Path
 
-import raftnet.web.page
+import raftnet.web.dashboard
 
-STYLE = Path(raftnet.web.page.__file__).with_name("static").joinpath("style.css")
+STYLE = Path(raftnet.web.dashboard.__file__).with_name("static").joinpath("style.css")
 
 
 def channels(colour):

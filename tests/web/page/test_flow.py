@@ -6,11 +6,11 @@ import tempfile
 import unittest
 from unittest import mock
 
+from raftnet.web.dashboard import plots, rings
+from raftnet.web.dashboard.plots import Period
+from raftnet.web.dashboard.recorder import Recorder
+from raftnet.web.dashboard.rings import ALL, SLOTS, STEPS, Point, Rings
 from raftnet.web.observer.counters import STEADY_S, Counters, Interval, RateWindow
-from raftnet.web.page import plots, rings
-from raftnet.web.page.plots import Period
-from raftnet.web.page.recorder import Recorder
-from raftnet.web.page.rings import ALL, SLOTS, STEPS, Point, Rings
 from raftnet.wire import commands, queuecommands
 from raftnet.wire.statistics import ALL_QUEUES, NUMBERS, QUEUES, Statistics, Table
 from tests.machine.contents.test_eventcounts import told

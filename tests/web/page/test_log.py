@@ -6,8 +6,8 @@ from unittest import mock
 
 from raftnet.errors import RaftnetError
 from raftnet.raft.entry import EntryKind, encode_entry
+from raftnet.web.dashboard import log
 from raftnet.web.http.messages import Problem
-from raftnet.web.page import log
 
 
 def entries(first, last, term=1):

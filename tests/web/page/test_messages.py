@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 from raftnet.client.aio.client import AsyncClient
 from raftnet.localcluster.processes import wait_until
 from raftnet.report.messagesearch import MessageSearch, list_messages
-from raftnet.web.page import consumerreads, consumersurvey, deadletters, reasons, workers
+from raftnet.web.dashboard import consumerreads, consumersurvey, deadletters, reasons, workers
 from tests.report.celerymessages import CALL, TASK_ID, celery_message
 from tests.support import forks
 from tests.web.page.failures import bury

@@ -7,12 +7,12 @@ import unittest
 from unittest import mock
 
 from raftnet.report.clusterview import Finding, Look
+from raftnet.web.dashboard.events import Events
+from raftnet.web.dashboard.moment import moment_object
+from raftnet.web.dashboard.rings import Rings
+from raftnet.web.dashboard.sentences import finding_object
+from raftnet.web.dashboard.stream import Stream
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
-from raftnet.web.page.events import Events
-from raftnet.web.page.moment import moment_object
-from raftnet.web.page.rings import Rings
-from raftnet.web.page.sentences import finding_object
-from raftnet.web.page.stream import Stream
 from raftnet.wire.requests import UNKNOWN_AGE
 from raftnet.wire.statistics import NUMBERS, Statistics, Table
 from tests.report.test_why import Play, address
@@ -264,7 +264,7 @@ class StreamTest(unittest.IsolatedAsyncioTestCase):
         self.addCleanup(self.case.doCleanups)
         observer = mock.Mock()
         observer.look = mock.AsyncMock(side_effect=lambda: self.case.look(1.0))
-        self.enterContext(mock.patch("raftnet.web.page.stream.PAUSE_S", 0.001))
+        self.enterContext(mock.patch("raftnet.web.dashboard.stream.PAUSE_S", 0.001))
         self.stream = await self.enterAsyncContext(Stream(observer, None, False))
 
     async def test_only_changes_are_sent(self):
@@ -281,8 +281,8 @@ class StreamTest(unittest.IsolatedAsyncioTestCase):
                 self.assertEqual(set(await self.read(second)), set(whole))
 
     async def test_open_pages_share_one_look(self):
-        self.enterContext(mock.patch("raftnet.web.page.stream.PAUSE_S", 1_000))
-        self.enterContext(mock.patch("raftnet.web.page.stream._HASTE_S", 1_000))
+        self.enterContext(mock.patch("raftnet.web.dashboard.stream.PAUSE_S", 1_000))
+        self.enterContext(mock.patch("raftnet.web.dashboard.stream._HASTE_S", 1_000))
         look = self.stream.observer.look
         look.reset_mock()
         pages = [

@@ -12,10 +12,10 @@ from urllib.parse import quote
 from raftnet.client import Schedule
 from raftnet.localcluster.processes import wait_until
 from raftnet.report.clusterview import Finding
-from raftnet.web.page import files
-from raftnet.web.page.jobs import jobs_object, list_page
-from raftnet.web.page.routes import ROUTES
-from raftnet.web.page.sentences import finding_object
+from raftnet.web.dashboard import files
+from raftnet.web.dashboard.jobs import jobs_object, list_page
+from raftnet.web.dashboard.routes import ROUTES
+from raftnet.web.dashboard.sentences import finding_object
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Bound, Description, DescriptionWith
 from tests.history.records import append, record

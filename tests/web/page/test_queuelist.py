@@ -7,11 +7,11 @@ from unittest import mock
 
 from raftnet.client.values.statistics import ORDERS, encode_question
 from raftnet.node.serving.queuepages import QUEUES_A_STEP, RECENT_MS, QueuePage
+from raftnet.web.dashboard import queues
+from raftnet.web.dashboard.recorder import Recorder, message_totals
+from raftnet.web.dashboard.rings import ALL, STEPS, Point, Rings
 from raftnet.web.observer import observer
 from raftnet.web.observer.counters import Counters
-from raftnet.web.page import queues
-from raftnet.web.page.recorder import Recorder, message_totals
-from raftnet.web.page.rings import ALL, STEPS, Point, Rings
 from raftnet.wire import commands, queuecommands, schedules
 from raftnet.wire.statistics import Page, Statistics, decode_statistics
 from tests.machine.contents.test_eventcounts import told

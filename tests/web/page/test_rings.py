@@ -5,8 +5,8 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from raftnet.web.page import rings, stream
-from raftnet.web.page.rings import ALL, POINTS, SIZE, SLOTS, STEPS, Point, Rings
+from raftnet.web.dashboard import rings, stream
+from raftnet.web.dashboard.rings import ALL, POINTS, SIZE, SLOTS, STEPS, Point, Rings
 
 NOW = 1_800_000_000.0
 ONE = Point(1, 2, 3, 4)

@@ -8,9 +8,9 @@ from unittest import mock
 
 from raftnet.client import Schedule
 from raftnet.errors import NoAnswerError
+from raftnet.web.dashboard import schedules
 from raftnet.web.http.messages import Problem
 from raftnet.web.observer import sharedread
-from raftnet.web.page import schedules
 
 FAR_S = 2**40
 

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 from unittest import mock
 
 from raftnet.errors import MalformedError
+from raftnet.web.dashboard import sortedpages, tasks
 from raftnet.web.http.messages import Problem
-from raftnet.web.page import sortedpages, tasks
 from raftnet.workers.activity.figures.poolfigures import Figures
 from tests.web.page.pools import record
 

@@ -10,12 +10,12 @@ from urllib.parse import quote, unquote_to_bytes
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.calls.dequeues import dequeue_once
 from raftnet.localcluster.processes import LocalCluster
+from raftnet.web.dashboard import consumerreads, consumersurvey, keys, workers
+from raftnet.web.dashboard.consumerreads import Consumer, Held, Reading
+from raftnet.web.dashboard.consumersurvey import Survey
+from raftnet.web.dashboard.stream import Stream
+from raftnet.web.dashboard.workers import workers_object
 from raftnet.web.observer.observer import Observer
-from raftnet.web.page import consumerreads, consumersurvey, keys, workers
-from raftnet.web.page.consumerreads import Consumer, Held, Reading
-from raftnet.web.page.consumersurvey import Survey
-from raftnet.web.page.stream import Stream
-from raftnet.web.page.workers import workers_object
 from raftnet.workers.activity.figures.poolfigures import Figures
 from tests.support import forks
 from tests.web.page.pools import record

@@ -11,7 +11,7 @@ from raftnet.input.messageuuids import id_in_uuid
 from raftnet.web.api.api import Api
 from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
-from raftnet.web.page import consumerreads, consumersurvey, queueview, workers
+from raftnet.web.dashboard import consumerreads, consumersurvey, queueview, workers
 from raftnet.wire.envelope import MARK, wrap
 from tests.web.sqs.asking import SqsCase
 

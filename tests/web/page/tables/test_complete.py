@@ -4,8 +4,8 @@ import re
 import unittest
 from pathlib import Path
 
-from raftnet.web.page import files
-from raftnet.web.page.routes import ROUTES
+from raftnet.web.dashboard import files
+from raftnet.web.dashboard.routes import ROUTES
 from tests.web.page.tables.rows import Action, Listed, rows_of
 
 MODULES = {path.name: path.read_text("utf-8") for path in Path(files.FOLDER).glob("*.js")}
