@@ -2,7 +2,7 @@
 
 - rollcall.py: asks all nodes.
 - absences.py: times the members that do not respond.
-- kinds.py: every kind of finding.
+- why.py, findings/: diagnose a cluster, with a *finding* for each problem.
 - backlogs.py: reads which queues are stalled.
 - storedcalls.py: shows a message as a call.
 """

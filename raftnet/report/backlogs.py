@@ -1,4 +1,4 @@
-"""Reads which queues have a backlog that needs attention. backlogfindings.py reports them.
+"""Reads which queues have a backlog that needs attention. findings/backlogs.py reports them.
 
 The leader's statistics name the candidates, and a few reads of the leader's own state then check
 each of them. The numbers of rows and candidates are bounded, and nothing is written. All ages come

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from raftnet.input.jsonbounds import parse_json
 from raftnet.report.celerycalls import celery_call
-from raftnet.report.queuefindings import shown
+from raftnet.report.findings.queues import shown
 from raftnet.report.tasknames import task_object
 from raftnet.wire.envelope import MARK, unwrap
 

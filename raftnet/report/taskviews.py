@@ -19,9 +19,9 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.errors import RefusedError
 from raftnet.report.clusterview import ClusterView, Finding
 from raftnet.report.failureadvice import failure_advice
+from raftnet.report.findings.kinds import FAILING
+from raftnet.report.findings.queues import counted, shown, shown_name
 from raftnet.report.jsonforms import Object
-from raftnet.report.kinds import FAILING
-from raftnet.report.queuefindings import counted, shown, shown_name
 from raftnet.report.statusview import duration
 from raftnet.report.storedcalls import CALL_BYTES, stored_call
 from raftnet.wire.listings import Listed

@@ -4,11 +4,8 @@
 important first. Rules: what may be only on its way (something not yet committed, a node that is
 behind) is wrong after one look, and with a second look only if nothing has moved. A finding that is
 not `wrong` is worth knowing while nothing stands still. Here are the rules about what stops a
-cluster as a whole; those about single nodes: findings.py; about secrets: securing.py; about
-schedules: schedulefindings.py; about queues: queuefindings.py, backlogfindings.py and
-largestfindings.py; about shards: shardfindings.py; about clocks: clockfindings.py; about disks:
-diskfindings.py and syncfindings.py. What a look shows: clusterview.py. The kinds of findings:
-kinds.py.
+cluster as a whole; all others, and the kinds of findings: findings/. What a look shows:
+clusterview.py.
 """
 
 import math
@@ -22,19 +19,21 @@ from raftnet.client.values.advice import AS_BEFORE, new_cluster_command
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
 from raftnet.manual import page_path
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
-from raftnet.report import clockfindings, findings, securing, shardfindings, storeview
-from raftnet.report.backlogfindings import held_calls, old_messages
+from raftnet.report.findings import (
+    clocks as clockfindings, findings, secrets as securing, shards as shardfindings)
+from raftnet.report import storeview
+from raftnet.report.findings.backlogs import held_calls, old_messages
 from raftnet.report.clusterview import Finding, Look, ClusterView
-from raftnet.report.damagefindings import damaged_files, damaged_pages
-from raftnet.report.diskfindings import low_disks
-from raftnet.report.findings import replaced_by_restore
-from raftnet.report.kinds import LEADING
-from raftnet.report.largestfindings import key_count, largest_queues
-from raftnet.report.queuefindings import queue_notes
+from raftnet.report.findings.damage import damaged_files, damaged_pages
+from raftnet.report.findings.disks import low_disks
+from raftnet.report.findings.findings import replaced_by_restore
+from raftnet.report.findings.kinds import LEADING
+from raftnet.report.findings.largest import key_count, largest_queues
+from raftnet.report.findings.queues import queue_notes
 from raftnet.report.rollcall import CutShort
-from raftnet.report.schedulefindings import skipped_ticks, stuck_schedules
+from raftnet.report.findings.schedules import skipped_ticks, stuck_schedules
 from raftnet.report.statusview import ask_all, ask_each
-from raftnet.report.syncfindings import slow_syncs
+from raftnet.report.findings.syncs import slow_syncs
 from raftnet.report.taskviews import failing_jobs
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
@@ -338,7 +337,7 @@ def _no_leader(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
         return
     hidden = now.hidden_leader
     if hidden is not None and now.refuses(hidden.address):
-        return                      # securing.py reports it
+        return                      # findings/secrets.py reports it
     if hidden is not None:
         yield Finding("leader_unreachable", f"the other nodes report {hidden.address} as the "
                       "leader, but it does not respond to this client "

@@ -260,7 +260,7 @@ class GrowingTest(PastingCase):
         self.assert_grown()
         self.assertEqual(files(), before)
 
-    @runs("report/findings.py:tolerance", "web/dashboard/moment.py:moment_object")
+    @runs("report/findings/findings.py:tolerance", "web/dashboard/moment.py:moment_object")
     def test_too_few_voters(self):
         command = self.advised(self.servers, "tolerates_nothing")
         look = why.look_around(endpoint_of(self.servers), WAIT_S)
@@ -271,7 +271,7 @@ class GrowingTest(PastingCase):
         self.assert_grown()
 
     @runs(
-        "report/findings.py:target_not_reached",
+        "report/findings/findings.py:target_not_reached",
         "client/admin/progress.py:target_text",
         "client/admin/changes.py:_ask_newcomer",
     )
@@ -297,7 +297,7 @@ class GrowingTest(PastingCase):
         self.say([self.new], "enqueue", "its own")
         self.replace(node, self.command_in(self.say(self.servers, "add", self.new)))
 
-    @runs("report/findings.py:heal")
+    @runs("report/findings/findings.py:heal")
     def test_a_damaged_node_of_the_cluster_before_a_restore(self):
         old = self.enterContext(LocalCluster(3)).start(WAIT_S)
         old.wait_settled(WAIT_S)
@@ -310,7 +310,7 @@ class GrowingTest(PastingCase):
         node.start().wait_ready(WAIT_S)
         self.replace(node, self.advised([*self.servers, self.new], "not_taken_in"))
 
-    @runs("report/findings.py:outsiders")
+    @runs("report/findings/findings.py:outsiders")
     def test_a_node_that_is_added_removed_and_brought_back(self):
         node = self.start_other("--join", self.free_address())
         servers = [*self.servers, self.new]

@@ -22,8 +22,9 @@ from raftnet import App
 from raftnet.cli.commandline import main
 from raftnet.client import Client
 from raftnet.localcluster.processes import ROOT, LocalCluster, NodeProcess, free_ports, wait_until
-from raftnet.report import backlogs, shardfindings, why
+from raftnet.report import backlogs, why
 from raftnet.report.clusterview import ClusterView, Look
+from raftnet.report.findings import shards
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.delivery import oncommit
 from raftnet.wire.memory import MemoryUse
@@ -196,7 +197,7 @@ class FailingTasksTest(FollowingCase):
     @follows(
         "report/failureadvice.py:failure_advice",
         "report/failureadvice.py:_celery_advice",
-        "report/backlogfindings.py:old_messages",
+        "report/findings/backlogs.py:old_messages",
     )
     def test_jobs_that_raise_or_hang(self):
         self.fail_jobs("raises", "dies", "retries", "rejects")
@@ -234,7 +235,7 @@ class FailingTasksTest(FollowingCase):
 
 
 class QueuesTest(FollowingCase):
-    @follows("report/queuefindings.py:_advice")
+    @follows("report/findings/queues.py:_advice")
     def test_notes(self):
         program = IMPATIENT_NODE % str(Path(ROOT, "node.py"))
         command = property(lambda node: [sys.executable, "-c", program, *node.arguments])
@@ -260,7 +261,7 @@ class QueuesTest(FollowingCase):
         self.follow("unpause")
         self.assertEqual(len(queue.lease(600)), 1)
 
-    @follows("report/backlogfindings.py:held_calls")
+    @follows("report/findings/backlogs.py:held_calls")
     def test_held_calls(self):
         self.start()
         queue = self.client.queue("shop")
@@ -291,13 +292,13 @@ class LimitsTest(FollowingCase):
         with self.pretend(memory=MemoryUse(990, 1_000, False)):
             self.ask_why(kind)
 
-    @follows("report/largestfindings.py:_queues_finding")
+    @follows("report/findings/largest.py:_queues_finding")
     def test_largest_queues(self):
         self.client.queue(QUEUE).enqueue_many(["large" * 1_000] * 7)
         self.short_of_memory("largest_queues")
         self.assertRegex(self.follow("describe"), r"ready\s+7")
 
-    @follows("report/largestfindings.py:<module>")
+    @follows("report/findings/largest.py:<module>")
     def test_largest_keys(self):
         for key in ("old cache/a", "old cache/b"):
             self.client.kv_put(key, "large" * 1_000)
@@ -312,7 +313,7 @@ class LimitsTest(FollowingCase):
         self.follow("kv delete", "--yes")
         self.assertEqual([key for key, *_ in self.client.kv_list("")], [b"other/a"])
 
-    @follows("report/largestfindings.py:_dedup_ids_finding")
+    @follows("report/findings/largest.py:_dedup_ids_finding")
     def test_deduplication_ids(self):
         self.client.queue(QUEUE).enqueue("job", dedup="once")
         self.near("dedup_ids_max", "most_dedup_ids")
@@ -363,14 +364,14 @@ class SecuredTest(FollowingCase):
         self.assertIn("unused", self.follow("token list"))
         self.follow("token revoke", "unused")
 
-    @follows("report/clockfindings.py:expiring_tokens")
+    @follows("report/findings/clocks.py:expiring_tokens")
     def test_a_token_that_expires(self):
         self.start_secured()
         self.connect(self.say("token", "create", "old", "--expires", "1h")[1])
         self.ask_why("token_expires")
         self.connect(self.follow("token create", "new"))
 
-    @follows("report/securing.py:_next_step")
+    @follows("report/findings/secrets.py:_next_step")
     def test_clients_that_need_a_new_url(self):
         self.start_secured("--insecure")
         self.enterContext(Client(self.cluster.addresses, WAIT_S)).queue(QUEUE).enqueue("plain")
@@ -390,7 +391,7 @@ class SecuredTest(FollowingCase):
 
 
 class NodesTest(FollowingCase):
-    @follows("report/findings.py:target_not_reached")
+    @follows("report/findings/findings.py:target_not_reached")
     def test_a_wanted_node_that_does_not_run(self):
         self.start()
         (address,) = self.cluster.addresses
@@ -423,7 +424,7 @@ class ShardsTest(FollowingCase):
     def wait_until_well(self) -> None:
         wait_until(lambda: self.say("why")[0] == 0, WAIT_S, "all is well")
 
-    @follows("report/shardfindings.py:own_state", "report/shardfindings.py:<module>")
+    @follows("report/findings/shards.py:own_state", "report/findings/shards.py:<module>")
     def test_a_restored_shard_that_grows(self):
         (address,), path = self.second.addresses, str(Path(self.first.directory, "backup"))
         self.say("backup", path, "--shard", "2")
@@ -441,7 +442,7 @@ class ShardsTest(FollowingCase):
         self.follow("raftnet shards sync")
         self.assertEqual(self.findings("shard_needs_sync"), [])
 
-    @follows("report/shardfindings.py:of_shard", "report/shardfindings.py:retired")
+    @follows("report/findings/shards.py:of_shard", "report/findings/shards.py:retired")
     def test_a_lost_shard(self):
         with Client(self.first.endpoint, WAIT_S) as client:
             client.queue(QUEUE).enqueue("job")
@@ -450,7 +451,7 @@ class ShardsTest(FollowingCase):
         self.ask_why("nobody_answers")
         # An interrupted removal has marked the shard as lost, and not yet handed its slots over.
         with mock.patch.object(type(store), "lost", {2}):
-            advice = shardfindings.retired(ClusterView(Look([], {}, shard=2, store=store))).advice
+            advice = shards.retired(ClusterView(Look([], {}, shard=2, store=store))).advice
         self.assertEqual(commands_in(advice), self.quoted)
         self.follow("raftnet shards remove")
         self.options[1] = self.first.addresses[0]

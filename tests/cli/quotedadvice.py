@@ -14,7 +14,7 @@ from tools.processes import ROOT
 
 PACKAGE = Path(ROOT, "raftnet")
 # The modules whose texts become findings.
-SOURCES = ("report/*.py", "wire/stuckschedules.py", "wire/text/limits.py")
+SOURCES = ("report/**/*.py", "wire/stuckschedules.py", "wire/text/limits.py")
 _NAME = "|".join(sorted({name.split()[0] for name in catalog.NAMES}))
 # A command is in backticks. Without them, a command's name with an option counts too.
 _COMMAND = re.compile(

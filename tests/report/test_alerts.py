@@ -7,9 +7,10 @@ from pathlib import Path
 
 from raftnet.config import MemoryConfig
 from raftnet.node.serving.queuenotes import DEAD_LETTERS_NEW_MS, NO_CONSUMER_MS
-from raftnet.report import backlogs, shardfindings, syncfindings
+from raftnet.report import backlogs
 from raftnet.report.clusterview import Finding
-from raftnet.report.kinds import FAILING, KINDS, WELL
+from raftnet.report.findings import shards, syncs
+from raftnet.report.findings.kinds import FAILING, KINDS, WELL
 from raftnet.web.dashboard.headlines import finding_objects
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
 from raftnet.wire.memory import MemoryUse
@@ -114,12 +115,12 @@ class AlertsTest(unittest.TestCase):
         self.assertEqual(threshold("ScheduleLate"), LATE_S)
         self.assertEqual(threshold("MemoryShort"), MemoryConfig().warn_percent / 100)
         self.assertEqual(threshold("LimitNear"), NEAR_PERCENT / 100)
-        self.assertEqual(threshold("SlowSyncs"), syncfindings.SLOW_MS / 1000)
-        self.assertEqual(60 * minutes("SlowSyncs"), syncfindings.WINDOW_S)
-        self.assertIn(f"quantile({syncfindings.QUICK_PERCENT_MIN / 100},", RULES["SlowSyncs"])
+        self.assertEqual(threshold("SlowSyncs"), syncs.SLOW_MS / 1000)
+        self.assertEqual(60 * minutes("SlowSyncs"), syncs.WINDOW_S)
+        self.assertIn(f"quantile({syncs.QUICK_PERCENT_MIN / 100},", RULES["SlowSyncs"])
 
     def test_other_findings_cover_at_least_their_alerts(self):
-        self.assertLessEqual(shardfindings.PARCEL_S, threshold("MoveStuck"))
+        self.assertLessEqual(shards.PARCEL_S, threshold("MoveStuck"))
         self.assertLessEqual(NO_CONSUMER_MS, 60_000 * minutes("NoConsumers"))
         self.assertGreaterEqual(DEAD_LETTERS_NEW_MS, 60_000 * minutes("DeadLetters"))
         # A disk is `full_percent` full when its free space equals the space that is needed.

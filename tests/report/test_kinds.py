@@ -4,10 +4,10 @@ import ast
 import unittest
 from pathlib import Path
 
-from raftnet.report import securing
-from raftnet.report.kinds import KINDS
-from raftnet.report.largestfindings import KEY_ADVICE
-from raftnet.report.queuefindings import NOTE_KINDS
+from raftnet.report.findings import secrets
+from raftnet.report.findings.kinds import KINDS
+from raftnet.report.findings.largest import KEY_ADVICE
+from raftnet.report.findings.queues import NOTE_KINDS
 from raftnet.wire.stuckschedules import DELAYS, Problem
 from tools.processes import ROOT
 
@@ -17,7 +17,7 @@ COMPUTED = {
     "FAILING": {"jobs_failing"},
     "key_kind": set(KEY_ADVICE),
     "change.kind": {
-        each.kind for each in vars(securing).values() if isinstance(each, securing._Change)
+        each.kind for each in vars(secrets).values() if isinstance(each, secrets._Change)
     },
     "f'schedule_{kind}'": {
         "schedule_late",

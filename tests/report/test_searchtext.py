@@ -5,7 +5,7 @@ import random
 import unittest
 
 from raftnet.input.searchtext import SearchText, passes
-from raftnet.report.queuefindings import shown
+from raftnet.report.findings.queues import shown
 from raftnet.report.storedcalls import call_text
 from raftnet.wire.envelope import Contents, wrap
 from tests.report.celerymessages import celery_message

@@ -3,9 +3,9 @@
 import unittest
 
 from raftnet.raft.membership import QuorumRule
-from raftnet.report import shardfindings
 from raftnet.report.clusterview import Look
-from raftnet.report.shardfindings import Checked
+from raftnet.report.findings import shards
+from raftnet.report.findings.shards import Checked
 from raftnet.report.storeview import merged, split
 from raftnet.report.why import explain
 from raftnet.web.dashboard.headlines import finding_objects
@@ -91,7 +91,7 @@ class StoreTest(unittest.TestCase):
     def why(self, *servers):
         """Return the findings of a list that names every shard, as (shard, kind)."""
         checked = [Checked(part, explain(part)) for part in self.parts(*servers)]
-        self.findings = shardfindings.of_store(checked, merged(None, self.views.values()))
+        self.findings = shards.of_store(checked, merged(None, self.views.values()))
         return [(finding.shard, finding.kind) for finding in self.findings]
 
     def test_each_listed_shard_is_a_cluster_of_its_own(self):
@@ -139,7 +139,7 @@ class StoreTest(unittest.TestCase):
         newest = map_of([1, 2, 3], 2, b=Shard(LOST_ID, nodes_of("b"), True))
         self.kill("b")
         look = Look(["b:1"], {"b:1": self.found["b:1"]}, shard=2)
-        (finding,) = shardfindings.of_store([Checked(look, explain(look))], newest)
+        (finding,) = shards.of_store([Checked(look, explain(look))], newest)
         self.assertRegex(finding.line, "must not start again.*remove 2 --accept-loss` again")
         (finding,) = explain(*split(look._replace(shard=0, store=without("b", LOST_ID))))
         self.assertRegex(finding.line, "must not start again.*Replace its addresses")
@@ -166,7 +166,7 @@ class StoreTest(unittest.TestCase):
         self.start("a", 1, newest)
         self.start("r", 2, newest)
         (original,) = self.parts("b:1")
-        self.assertEqual(shardfindings.unchecked([Checked(original, [])], newest), [1, 2, 3])
+        self.assertEqual(shards.unchecked([Checked(original, [])], newest), [1, 2, 3])
         self.assertEqual(self.why("b:1", "r:1"), [(2, "shard_given_up"), (2, "all_well")])
 
     def shown(self, server):

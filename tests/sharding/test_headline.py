@@ -9,7 +9,7 @@ from unittest import mock
 from raftnet import shards
 from raftnet.client import Client
 from raftnet.client.core.clocks import clock
-from raftnet.report.kinds import NOW, SOON, WELL
+from raftnet.report.findings.kinds import NOW, SOON, WELL
 from raftnet.web.dashboard.othershards import OtherShards, with_other_shards
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
 from tests.report.test_why import Play

@@ -21,7 +21,7 @@ from raftnet.cli.terminal.text import columns
 from raftnet.client.client import Client
 from raftnet.client.values.checks import COUNT_MAX
 from raftnet.client.values.statistics import ORDERS
-from raftnet.report.findings import WARN_PERCENT
+from raftnet.report.findings.findings import WARN_PERCENT
 from raftnet.report.jsonforms import text_object
 from raftnet.report.statusview import duration
 from raftnet.wire.durations import EDGES_MS

@@ -15,13 +15,12 @@ that one of raftnet's Prometheus alerts reports (tests/report/test_alerts.py).
 from itertools import groupby
 from urllib.parse import quote_from_bytes
 
-from raftnet.report.backlogfindings import crowded_facts, old_facts
 from raftnet.report.backlogs import CrowdedQueue, OldQueue
 from raftnet.report.clusterview import Finding
-from raftnet.report.findings import reachable_text
-from raftnet.report.jsonforms import Object
-from raftnet.report.kinds import FAILING, KINDS, NOW, SOON, WARNINGS, WELL
-from raftnet.report.queuefindings import (
+from raftnet.report.findings.backlogs import crowded_facts, old_facts
+from raftnet.report.findings.findings import reachable_text
+from raftnet.report.findings.kinds import FAILING, KINDS, NOW, SOON, WARNINGS, WELL
+from raftnet.report.findings.queues import (
     NOTE_KINDS,
     counted,
     facts,
@@ -29,6 +28,7 @@ from raftnet.report.queuefindings import (
     notes_of,
     shown_name,
 )
+from raftnet.report.jsonforms import Object
 from raftnet.report.statusview import duration
 from raftnet.report.taskviews import Failure, failures
 from raftnet.web.dashboard.sentences import finding_object

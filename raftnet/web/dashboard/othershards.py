@@ -11,8 +11,8 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable
 
 from raftnet.client.core.clocks import clock
+from raftnet.report.findings.kinds import NOW, SOON, WELL
 from raftnet.report.jsonforms import Object
-from raftnet.report.kinds import NOW, SOON, WELL
 from raftnet.web.dashboard.headlines import finding_objects
 from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.observer.knownstore import KnownStore

@@ -5,8 +5,8 @@ from itertools import zip_longest
 
 from raftnet.client.values.advice import COMMAND
 from raftnet.report.clusterview import Finding
-from raftnet.report.kinds import KINDS, SOON, Kind
-from raftnet.report.largestfindings import KEY_ADVICE
+from raftnet.report.findings.kinds import KINDS, SOON, Kind
+from raftnet.report.findings.largest import KEY_ADVICE
 
 # Replacements for the advice of `why`. It may say to ask again, which the dashboard does by itself.
 _ADVICE = {

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Iterator, Mapping
 
 from raftnet.client.values.checks import to_bytes
-from raftnet.report.shardfindings import view_of
+from raftnet.report.findings.shards import view_of
 from raftnet.web.metrics.format import head, label_of, lines, pairs
 from raftnet.web.metrics.rising import COUNTED, Rising
 from raftnet.web.metrics.table import METRICS, Scrape

@@ -3,7 +3,7 @@
 from collections import deque
 from typing import NamedTuple
 
-from raftnet.report.syncfindings import WINDOW_S
+from raftnet.report.findings.syncs import WINDOW_S
 from raftnet.wire.statistics import DURATIONS, NUMBERS, Statistics
 
 _APART_S = 30.0  # between two samples of a node

@@ -35,12 +35,13 @@ from raftnet.client.internal import shardmap
 from raftnet.client.internal.running import perform
 from raftnet.client.values.statistics import BY_NAME
 from raftnet.errors import NoAnswerError
-from raftnet.report import shardfindings, storeview, why
+from raftnet.report import storeview, why
 from raftnet.report.absences import Absences
 from raftnet.report.backlogs import Backlogs, may_have_backlogs, read_backlogs
 from raftnet.report.clusterview import ClusterView, Look
+from raftnet.report.findings import shards
+from raftnet.report.findings.largest import key_count
 from raftnet.report.jsonforms import Object, text_object
-from raftnet.report.largestfindings import key_count
 from raftnet.web.observer.asking import Asking
 from raftnet.web.observer.baselines import Baselines
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
@@ -396,8 +397,8 @@ class Observer:
             return Health(serves=False, text=cluster.split_text)
 
         # A shard serves nothing if it was just restored from a backup, or has left its store.
-        view = shardfindings.view_of(cluster)
-        if view is not None and (view.is_restored or shardfindings.retired(cluster)):
+        view = shards.view_of(cluster)
+        if view is not None and (view.is_restored or shards.retired(cluster)):
             # Report the first finding about the shard. Without a leader any finding will do,
             # because nothing serves then.
             reasons = (

@@ -15,7 +15,7 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.input.shellwords import queue_option
 from raftnet.report.backlogs import CrowdedQueue, OldQueue
 from raftnet.report.clusterview import ClusterView, Finding
-from raftnet.report.queuefindings import counted, shown_name
+from raftnet.report.findings.queues import counted, shown_name
 from raftnet.report.statusview import duration
 from raftnet.wire.reservedkeys import HELD
 

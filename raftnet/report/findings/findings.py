@@ -16,9 +16,9 @@ from raftnet.config import MemoryConfig
 from raftnet.manual import page_path
 from raftnet.raft.membership import QUORUM_RULE_NAMES, QuorumRule, quorum
 from raftnet.report.clusterview import Finding, ClusterView
-from raftnet.report.securing import with_secret
-from raftnet.report.damagefindings import nodes_with
-from raftnet.report.diskfindings import nodes_low_on_disk
+from raftnet.report.findings.secrets import with_secret
+from raftnet.report.findings.damage import nodes_with
+from raftnet.report.findings.disks import nodes_low_on_disk
 from raftnet.report.statusview import duration
 from raftnet.wire.requests import MemberStatus, NodeStatus
 from raftnet.wire.text.limits import (DISK, SHORT_DISK, SHORT_DISK_ADVICE, SHORT_DISK_COLUMNS,
@@ -98,7 +98,7 @@ def unheard(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
                           f"client, but has not responded to the leader {now.leader.address} "
                           f"{outage}; {cost}", "Check the network and firewalls between these two "
                           "nodes", address=member.address)
-        elif not now.refuses(member.address):       # else: securing.py
+        elif not now.refuses(member.address):       # else: secrets.py
             reason = now.reason(member.address)
             start = ("Check that its machine is reachable. If the process is hung or suspended, "
                      "kill it and start it") if reason == NO_ANSWER else "Start the node"
@@ -137,7 +137,7 @@ def replaced_by_restore(now: ClusterView) -> Finding | None:
     """Return the only finding if nodes of an old cluster run beside a cluster that was restored
     later. Any advice that repairs the old cluster would give up the writes since the restore."""
     views = now.look.views.values()
-    if not now.strangers or any(view.number for view in views):     # shardfindings.py has shards
+    if not now.strangers or any(view.number for view in views):     # shards.py has shards
         return None
     restored = max(now.strangers.values(), key=lambda status: status.last_index)
     if restored.last_index <= max(_RESTORED_INDEX_MIN, now.view.last_index):
@@ -222,7 +222,7 @@ def limits(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
             advice = limit_advice(limit)
             is_wrong = limit.used >= limit.maximum and (earlier is None or limit.name in earlier)
             if limit.name == DISK and not is_wrong and status.address in nodes_low_on_disk(now):
-                continue        # diskfindings.py reports it
+                continue        # disks.py reports it
             yield Finding("limit_reached" if is_wrong else "limit_near",
                           where + limit_text(limit), advice[:1].upper() + advice[1:], is_wrong,
                           address, limit=limit.name)

@@ -15,9 +15,9 @@ import math
 from collections.abc import Iterator
 
 from raftnet.input.shellwords import queue_option, shell_word
-from raftnet.report import diskfindings, findings
 from raftnet.report.clusterview import ClusterView, Finding
-from raftnet.report.queuefindings import counted, shown_name
+from raftnet.report.findings import disks, findings
+from raftnet.report.findings.queues import counted, shown_name
 from raftnet.wire.largest import (
     DEDUP_ID_BYTES,
     KEY_TABLES,
@@ -115,7 +115,7 @@ def largest_queues(now: ClusterView, before: ClusterView | None) -> Iterator[Fin
         if id_bytes >= threshold:
             are_ids_short = True
 
-    worth_deleting_bytes = diskfindings.helpful_bytes(now)
+    worth_deleting_bytes = disks.helpful_bytes(now)
     if worth_deleting_bytes is not None:  # a disk is short of space
         # `held_bytes` is the size of all message bodies. Add what the messages use in memory.
         queue_bytes = (leader.all_queues.get("held_bytes") or 0) + _message_bytes(leader)

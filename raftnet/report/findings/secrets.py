@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from raftnet.client.values.advice import SECRET_FILE
 from raftnet.manual import page_path
-from raftnet.report.clockfindings import has_expired_on
 from raftnet.report.clusterview import ClusterView, Finding, Look
+from raftnet.report.findings.clocks import has_expired_on
 from raftnet.report.statusview import Refusal, duration
 from raftnet.wire.statistics import OUTDATED_CALLERS
 from raftnet.wire.text.describevalues import describe_name
@@ -67,7 +67,7 @@ def refusals(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report each node that refuses this client's credential, although other nodes accept it."""
     for address, answer in now.look.found.items():
         # If a node finds the token expired although the leader accepts it, its clock is wrong.
-        # clockfindings.py reports that.
+        # clocks.py reports that.
         if not isinstance(answer, Refusal) or has_expired_on(address, now):
             continue
         member = now.member_at(address)

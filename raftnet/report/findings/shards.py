@@ -23,7 +23,7 @@ from raftnet.client.values.statuses import check_status
 from raftnet.errors import RaftnetError
 from raftnet.manual import page_path
 from raftnet.report.clusterview import ClusterView, Finding, Look
-from raftnet.report.kinds import KINDS, LEADING, NOW
+from raftnet.report.findings.kinds import KINDS, LEADING, NOW
 from raftnet.wire import requests, tokens
 from raftnet.wire.frames import Kind
 from raftnet.wire.shards import ShardMap, View
