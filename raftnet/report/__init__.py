@@ -5,4 +5,5 @@
 - why.py, findings/: diagnose a cluster, with a *finding* for each problem.
 - backlogs.py: reads which queues are stalled.
 - storedcalls.py: shows a message as a call.
+- words.py: counts and names in a sentence.
 """

@@ -9,8 +9,8 @@ import re
 from typing import NamedTuple
 
 from raftnet.input.jsonbounds import parse_json
-from raftnet.report.findings.queues import shown
 from raftnet.report.jsonforms import Object
+from raftnet.report.words import shown
 
 _START = b'{"headers":{"task":"'
 _READ_BYTES = 32 * 1024  # Celery's two texts have 1,024 characters of up to 12 bytes each

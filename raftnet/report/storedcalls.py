@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 
 from raftnet.input.jsonbounds import parse_json
 from raftnet.report.celerycalls import celery_call
-from raftnet.report.findings.queues import shown
 from raftnet.report.tasknames import task_object
+from raftnet.report.words import shown
 from raftnet.wire.envelope import MARK, unwrap
 
 CALL_BYTES = 1024  # the length of a preview that is enough for most calls

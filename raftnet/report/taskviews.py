@@ -20,10 +20,10 @@ from raftnet.errors import RefusedError
 from raftnet.report.clusterview import ClusterView, Finding
 from raftnet.report.failureadvice import failure_advice
 from raftnet.report.findings.kinds import FAILING
-from raftnet.report.findings.queues import counted, shown, shown_name
 from raftnet.report.jsonforms import Object
 from raftnet.report.statusview import duration
 from raftnet.report.storedcalls import CALL_BYTES, stored_call
+from raftnet.report.words import counted, shown, shown_name
 from raftnet.wire.listings import Listed
 from raftnet.wire.reservedkeys import JobKeys
 from raftnet.workers.activity.figures.poolfigures import (

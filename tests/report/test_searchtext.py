@@ -5,8 +5,8 @@ import random
 import unittest
 
 from raftnet.input.searchtext import SearchText, passes
-from raftnet.report.findings.queues import shown
 from raftnet.report.storedcalls import call_text
+from raftnet.report.words import shown
 from raftnet.wire.envelope import Contents, wrap
 from tests.report.celerymessages import celery_message
 

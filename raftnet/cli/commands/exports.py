@@ -17,7 +17,7 @@ from raftnet.client.client import Client
 from raftnet.errors import MalformedError, NoAnswerError
 from raftnet.input.plaintext import DEFAULT_ENCODING
 from raftnet.input.quoting import shown
-from raftnet.report.findings.queues import counted
+from raftnet.report.words import counted
 
 COMMANDS = Commands()
 # The kinds of records that are counted, and their nouns.

@@ -29,7 +29,7 @@ from raftnet.client.internal.running import perform
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.messages import KeyItem
 from raftnet.errors import MalformedError, NoAnswerError, StateRefusedError
-from raftnet.report.findings.queues import counted, shown_name
+from raftnet.report.words import counted, shown_name
 from raftnet.wire import reservedkeys
 from raftnet.wire.commands import Status
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX, PENDING

@@ -9,11 +9,11 @@ import time
 
 from raftnet.cli.terminal.text import columns, one_line
 from raftnet.client.values.checks import to_bytes
-from raftnet.report.findings.queues import counted, shown_name
 from raftnet.report.finishedjobs import as_text
 from raftnet.report.jobtexts import Step, status_text, step_text
 from raftnet.report.jsonforms import Object
 from raftnet.report.statusview import duration
+from raftnet.report.words import counted, shown_name
 from raftnet.wire.listings import Listed
 from raftnet.workers.activity.history.records import MESSAGE_BYTES, Record
 from raftnet.workers.activity.jobdetails import Details

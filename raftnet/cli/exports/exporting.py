@@ -20,8 +20,8 @@ from raftnet.client.calls.topics import as_text
 from raftnet.client.client import Client
 from raftnet.client.internal.running import perform
 from raftnet.client.values.checks import to_bytes
-from raftnet.report.findings.queues import shown_name
 from raftnet.report.jsonforms import default_dead_letter
+from raftnet.report.words import shown_name
 from raftnet.wire.celeryqueues import is_celery_internal
 from raftnet.wire.listings import Query, State
 from raftnet.wire.queuecommands import Setting

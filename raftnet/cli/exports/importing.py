@@ -25,7 +25,7 @@ from raftnet.client.client import Client
 from raftnet.client.internal.running import perform
 from raftnet.errors import RefusedError, StateRefusedError
 from raftnet.limits import MIB, MachineConfig
-from raftnet.report.findings.queues import shown_name
+from raftnet.report.words import shown_name
 from raftnet.wire import queuecommands
 from raftnet.wire.commands import Status
 from raftnet.wire.queuecommands import Setting

@@ -21,7 +21,7 @@ from raftnet.client.client import Client
 from raftnet.client.internal.running import perform
 from raftnet.client.values.checks import to_bytes
 from raftnet.errors import MalformedError, StateRefusedError
-from raftnet.report.findings.queues import shown_name
+from raftnet.report.words import shown_name
 from raftnet.wire import kvcommands, restores, transactions
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind

@@ -15,8 +15,8 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.input.shellwords import queue_option
 from raftnet.report.backlogs import CrowdedQueue, OldQueue
 from raftnet.report.clusterview import ClusterView, Finding
-from raftnet.report.findings.queues import counted, shown_name
 from raftnet.report.statusview import duration
+from raftnet.report.words import counted, shown_name
 from raftnet.wire.reservedkeys import HELD
 
 

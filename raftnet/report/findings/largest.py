@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from raftnet.input.shellwords import queue_option, shell_word
 from raftnet.report.clusterview import ClusterView, Finding
 from raftnet.report.findings import disks, findings
-from raftnet.report.findings.queues import counted, shown_name
+from raftnet.report.words import counted, shown_name
 from raftnet.wire.largest import (
     DEDUP_ID_BYTES,
     KEY_TABLES,

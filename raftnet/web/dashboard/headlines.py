@@ -20,17 +20,11 @@ from raftnet.report.clusterview import Finding
 from raftnet.report.findings.backlogs import crowded_facts, old_facts
 from raftnet.report.findings.findings import reachable_text
 from raftnet.report.findings.kinds import FAILING, KINDS, NOW, SOON, WARNINGS, WELL
-from raftnet.report.findings.queues import (
-    NOTE_KINDS,
-    counted,
-    facts,
-    loss_advice,
-    notes_of,
-    shown_name,
-)
+from raftnet.report.findings.queues import NOTE_KINDS, facts, loss_advice, notes_of
 from raftnet.report.jsonforms import Object
 from raftnet.report.statusview import duration
 from raftnet.report.taskviews import Failure, failures
+from raftnet.report.words import counted, shown_name
 from raftnet.web.dashboard.sentences import finding_object
 from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.wire.queuenotes import NoteKind, QueueNote
