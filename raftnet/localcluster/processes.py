@@ -42,7 +42,7 @@ from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import (SECRET_VARIABLE, SERVERS_VARIABLE, URL_VARIABLE, Endpoint,
                                           SecretFiles, secret_paths, with_secrets)
 from raftnet.errors import RaftnetError
-from raftnet.server.childprocess import python_command
+from raftnet.childprocess import python_command
 from raftnet.storage.defaultpaths import PARENT_NAME, directory_name, installed_parent
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import Kind

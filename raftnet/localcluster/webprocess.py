@@ -6,6 +6,7 @@ import shlex
 import sys
 
 from raftnet import IS_CHECKOUT, WEB_COMMAND
+from raftnet.childprocess import python_command
 from raftnet.errors import RaftnetError
 from raftnet.localcluster.processes import (
     HOST,
@@ -17,7 +18,6 @@ from raftnet.localcluster.processes import (
     port_is_taken,
     wait_until,
 )
-from raftnet.server.childprocess import python_command
 
 DEFAULT_PORT = 8080
 _PORTS_TRIED = 100  # how many ports, from DEFAULT_PORT on, are searched for a free one

@@ -14,9 +14,9 @@ from collections.abc import Callable, Sequence
 from logging import WARNING
 from typing import Any
 
+from raftnet.childprocess import module_command
 from raftnet.node.logs.actionlog import ActionLog
 from raftnet.node.state import NodeState
-from raftnet.server.childprocess import module_command
 from raftnet.server.network.loop import READ, Loop
 
 _MODULE = "raftnet.shards.mover"

@@ -17,7 +17,7 @@ from functools import partial
 from raftnet.config import Config
 from raftnet.node.snapshots.capture import Capture
 from raftnet.node.snapshots.rebuild import SnapshotOrder
-from raftnet.server.childprocess import module_command
+from raftnet.childprocess import module_command
 from raftnet.server.network.loop import READ, Loop
 from raftnet.server.snapshotchild import encode_order, run_forked
 from raftnet.storage.pagefiles import PageFiles

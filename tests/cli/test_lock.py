@@ -10,12 +10,12 @@ import sys
 import unittest
 from unittest import mock
 
+from raftnet.childprocess import python_command
 from raftnet.cli import parsers
 from raftnet.cli.commands import completion
 from raftnet.cli.supervision import processtree, watchdog
 from raftnet.client import Client
 from raftnet.client.core.clocks import clock
-from raftnet.server.childprocess import python_command
 from tests.cli.commandlines import CommandLineCase
 from tests.cli.terminals import Typed
 from tests.support import forks

@@ -21,7 +21,8 @@ from raftnet.node.snapshots.rebuild import SnapshotOrder
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.raft.membership import encode_membership
 from raftnet.raft.types import HardState
-from raftnet.server import childprocess, snapshotprocess
+from raftnet import childprocess
+from raftnet.server import snapshotprocess
 from raftnet.server.network.loop import Loop
 from raftnet.server.snapshotprocess import SnapshotProcess
 from raftnet.storage.disk import Disk

@@ -19,7 +19,7 @@ import json, sys
 sys.path.insert(-1, sys.argv[1])        # after the standard library, before site-packages
 from raftnet.localcluster.processes import LocalCluster
 from raftnet.localcluster.webprocess import WebProcess
-from raftnet.server.childprocess import module_command
+from raftnet.childprocess import module_command
 with LocalCluster(1, 5001) as cluster:
     print(json.dumps([module_command("raftnet.server.snapshotchild"),
                       module_command("raftnet.zatt.helper", "127.0.0.1:5001"),

@@ -16,6 +16,7 @@ import subprocess
 import threading
 import time
 
+from raftnet.childprocess import python_command
 from raftnet.cli.supervision import watchdog
 from raftnet.cli.supervision.processtree import SET_CHILD_SUBREAPER, prctl
 from raftnet.cli.supervision.watchdog import (
@@ -30,7 +31,6 @@ from raftnet.client.blocking.repeating import RepeatingThread
 from raftnet.client.core.clocks import clock
 from raftnet.client.locks import CommandLock
 from raftnet.errors import RaftnetError
-from raftnet.server.childprocess import python_command
 
 _IS_POSIX = hasattr(os, "setsid")
 # The signals that a user types at a terminal, and all signals that are forwarded to the command.

@@ -13,8 +13,8 @@ import threading
 from collections.abc import Callable
 from typing import NamedTuple
 
+from raftnet.childprocess import module_command
 from raftnet.node.logs.actionlog import WARNING, ActionLog
-from raftnet.server.childprocess import module_command
 from raftnet.server.network.connection import Connection
 from raftnet.server.network.loop import READ, Loop
 

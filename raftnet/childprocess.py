@@ -3,7 +3,7 @@
 import os
 import sys
 
-_ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+_ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 # The child imports only the package itself from _ROOT, and then restores sys.path. _ROOT may be
 # site-packages. At the front of sys.path, its backports could shadow the standard library. At the
 # end, another copy of raftnet could be found first.
