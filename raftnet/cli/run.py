@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterator
 
 from raftnet import CLIENT_COMMAND
-from raftnet.cli.display import deadletterhint
+from raftnet.cli.display import hints as deadletterhint
 from raftnet.cli.editing import typos
 from raftnet.cli.exitstatus import (DONE, INTERRUPTED, NO_ANSWER, NOTHING_THERE, PIPE_CLOSED,
                                     REFUSED, WRONG_ARGUMENTS)

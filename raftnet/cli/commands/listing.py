@@ -24,7 +24,7 @@ from raftnet.cli.commands import (
     one_of,
 )
 from raftnet.cli.commands.finishedjobs import FINISHED, FinishedJobs
-from raftnet.cli.display import deadletterhint
+from raftnet.cli.display import hints
 from raftnet.cli.display.joblines import job_fields, job_lines
 from raftnet.cli.display.messagelines import (
     celery_lines,
@@ -169,7 +169,7 @@ def inspect(client: Client, arguments: argparse.Namespace, output: Output) -> in
     else:
         for message in messages:
             output.lines(inspected_lines(message, now_ms, arguments.sent, output.readable))
-    deadletterhint.say_dead_letters(client, arguments, output)
+    hints.say_dead_letters(client, arguments, output)
     if not messages:
         return NOTHING_THERE
     return DONE
@@ -221,7 +221,7 @@ class Listing:
         if arguments.find and arguments.state in (None, _ALL) and arguments.id is None:
             dead_search = command_again(arguments, {"--state": _DEAD, "--after": None})
             self._show_dead_matches()
-            deadletterhint.say_dead_letters(
+            hints.say_dead_letters(
                 self._client, arguments, output, f"search it with `{dead_search}`"
             )
         self._show_finished_jobs()
@@ -248,7 +248,7 @@ class Listing:
     def _list_dead(self) -> None:
         """Print the dead letters that match --id, --find and --group, in whatever state."""
         arguments = self._arguments
-        name = deadletterhint.dead_letter_queue(self._client, arguments.queue, arguments.local)
+        name = hints.dead_letter_queue(self._client, arguments.queue, arguments.local)
         if name:
             self._list_queue(name, state=_ALL, is_dead=True)
         else:
@@ -376,7 +376,7 @@ class Listing:
         if arguments.after is not None or self._output.as_json:
             return
         with contextlib.suppress(RaftnetError):
-            name = deadletterhint.dead_letter_queue(client, arguments.queue, arguments.local)
+            name = hints.dead_letter_queue(client, arguments.queue, arguments.local)
             if not name:
                 return
             now_ms, page = list_messages(

@@ -7,7 +7,7 @@ from raftnet.cli import arguments as kinds
 from raftnet.cli.arguments import means_stdin
 from raftnet.cli.commands import (QUEUE, Commands, Section, argument, local_option, one_of,
                                   resume_option)
-from raftnet.cli.display.emptyhint import say_why_empty
+from raftnet.cli.display.hints import say_why_empty
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
 from raftnet.cli.lines import lineplace, outputpipe
 from raftnet.cli.lines.following import Following

@@ -16,7 +16,7 @@ from collections.abc import Callable
 
 from raftnet.cli import arguments as kinds
 from raftnet.cli.commands import QUEUE, Commands, Section, argument, resume_option
-from raftnet.cli.display.deadletterhint import dead_letter_queue
+from raftnet.cli.display.hints import dead_letter_queue
 from raftnet.cli.exitstatus import DONE, NOTHING_THERE, REFUSED
 from raftnet.cli.output import Output
 from raftnet.client.client import Client

@@ -1,12 +1,14 @@
-"""A hint on stderr for a user who looks at a queue whose messages are in its dead-letter queue.
+"""Hints on stderr for a user who misses messages: they are dead letters, or not ready.
 
-The hint never changes stdout or the exit status. Commands that scripts poll (`size`, `dequeue`, and
-any command with --json) get it only if stderr is a terminal, because it costs two more reads.
+A hint never changes stdout or the exit status. Commands that scripts poll (`size`, `dequeue`, and
+any command with --json) get the one about dead letters only if stderr is a terminal, because it
+costs two more reads.
 
 `local` is the value of --local: the address of the node to read from, or None for the leader.
 """
 
 import argparse
+import contextlib
 import shlex
 
 from raftnet.cli.output import Output
@@ -15,7 +17,9 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.errors import RaftnetError
 from raftnet.input.shellwords import queue_option
 from raftnet.report.jsonforms import default_dead_letter
+from raftnet.report.textrows import bound_option
 from raftnet.wire.queuecommands import Setting
+from raftnet.wire.text.describevalues import describe_name
 
 
 def say_hint(client: Client, arguments: argparse.Namespace, output: Output, status: int) -> None:
@@ -67,3 +71,35 @@ def dead_letter_queue(client: Client, queue: str, local: str | None) -> str:
     if not name or not isinstance(name, bytes):
         name = default_dead_letter(to_bytes(queue))
     return name.decode("utf-8", "surrogateescape")
+
+
+def say_why_empty(client: Client, arguments: argparse.Namespace, output: Output) -> None:
+    """Say on stderr that no message is ready, and name the cause if the queue's state shows one."""
+    if not output.for_people:  # the output is for a script
+        return
+    name = describe_name(to_bytes(arguments.queue))
+    text = f"no ready messages in queue {name}"
+    with contextlib.suppress(RaftnetError):
+        queue = client.queue(arguments.queue).describe(getattr(arguments, "local", None))
+        # `bound` is the limit that currently keeps the queue from delivering, if there is one.
+        # `bound_option` returns that limit's name, such as "max-leased".
+        if bound_option(queue.bound) == "memory":
+            text = (
+                f"memory is full, so queue {name} holds back its ready messages "
+                f"({queue.ready}) until its jobs succeed; use --wait to wait for one"
+            )
+        elif queue.settings.get("paused"):
+            text = (
+                f"queue {name} is paused, and holds back its ready messages ({queue.ready}); "
+                "use `unpause` to continue its deliveries"
+            )
+        elif queue.bound:
+            text = (
+                f"the {bound_option(queue.bound)} setting of queue {name} holds back its ready "
+                f"messages ({queue.ready}); use --wait to wait for one"
+            )
+        elif queue.behind:
+            text += f"; waiting behind an unfinished message of their group: {queue.behind}"
+        elif queue.subscribers:
+            text += "; it is a topic, so its messages go to the queues that `subscriptions` lists"
+    output.say(text)
