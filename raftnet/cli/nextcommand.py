@@ -5,7 +5,7 @@ import os
 import shlex
 
 from raftnet import CLIENT_COMMAND, IS_CHECKOUT
-from raftnet.input.shellwords import shell_word
+from raftnet.input.quoting import shell_word
 from raftnet.security.credentials import is_url
 
 PROGRAM = f"python3 {CLIENT_COMMAND}" if IS_CHECKOUT else CLIENT_COMMAND

@@ -38,7 +38,7 @@ so that a key that stands in an object twice is an error too.
 from raftnet.client.calls.transactions import JsonObject, check_twice
 from raftnet.client.values.messages import Enqueued, Purged
 from raftnet.errors import MalformedError
-from raftnet.input.jsonquoting import field_names, repeated_name
+from raftnet.input.quoting import field_names, repeated_name
 
 __all__ = ["Enqueued", "JsonObject", "Purged", "json_object", "split_document"]
 

@@ -9,7 +9,7 @@ of the recent attempts have failed. `option` is the command-line option that sel
 import re
 
 from raftnet.client.values.checks import to_bytes
-from raftnet.input.shellwords import queue_option, shell_word
+from raftnet.input.quoting import queue_option, shell_word
 from raftnet.workers.activity.figures.poolfigures import UNKNOWN, Figures, TaskFigures, failing
 from raftnet.workers.activity.tracebacks import failure_in
 

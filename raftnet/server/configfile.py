@@ -15,9 +15,8 @@ from raftnet.config import MIB
 from raftnet.errors import MalformedError
 from raftnet.input.addresses import read_address, read_addresses
 from raftnet.input.bounded import InputLimit, read_file
-from raftnet.input.jsonquoting import repeated_name, shown_json
 from raftnet.input.jsontext import Pairs, read_json
-from raftnet.input.quoting import shortened, shown
+from raftnet.input.quoting import repeated_name, shortened, shown, shown_json
 from raftnet.wire.address import format_address
 
 FILE_LIMIT = InputLimit(MIB, "a configuration file", "pass the path of a JSON file with settings")

@@ -27,7 +27,7 @@ from raftnet.client.calls.routing import Router
 from raftnet.client.calls.store import NOT_SHARDED, Store, refusal
 from raftnet.client.core.clocks import clock
 from raftnet.errors import NoAnswerError
-from raftnet.input.shellwords import name_words
+from raftnet.input.quoting import name_words
 from raftnet.shards import moveplans, moveroom
 from raftnet.shards.moveplans import Group, Plan
 from raftnet.shards.moveroom import Problem, Rank, Space

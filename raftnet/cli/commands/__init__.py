@@ -65,7 +65,7 @@ class Command:
     creates_names: bool = False  # may create a queue or key, so odd names are refused
     # The likely meaning of an unexpected extra argument. typos.py chooses its hint by this.
     stray_word: Literal["", "message", "port", "queue", "count"] = ""
-    # The exit statuses after which a hint names the dead-letter queue (deadletterhint.py).
+    # The exit statuses after which a hint names the dead-letter queue (display/hints.py).
     dead_letter_hint: tuple[int, ...] = ()
     is_polled: bool = False  # scripts call the command in a loop
     needs_cluster: bool = True  # if False, the client has default settings and no credential

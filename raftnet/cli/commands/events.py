@@ -22,7 +22,7 @@ from raftnet.errors import MalformedError, NoAnswerError, RaftnetError
 from raftnet.input.bounded import InputLimit
 from raftnet.input.jsonbounds import VALUE_LEVELS_MAX, JsonLimitError
 from raftnet.input.jsontext import read_json
-from raftnet.input.shellwords import queue_option
+from raftnet.input.quoting import queue_option
 from raftnet.limits import WireConfig
 from raftnet.report.jobtexts import waits_text
 from raftnet.wire.reservedkeys import JobKeys

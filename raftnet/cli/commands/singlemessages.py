@@ -27,7 +27,7 @@ from raftnet.client.values.checks import queue_name, to_bytes
 from raftnet.client.values.messages import IdOutcomes
 from raftnet.client.values.newdelays import new_delay
 from raftnet.errors import MalformedError, NoAnswerError, RaftnetError, RefusedError
-from raftnet.input.shellwords import queue_option
+from raftnet.input.quoting import queue_option
 from raftnet.limits import MachineConfig
 from raftnet.report.jobtexts import waits_text
 from raftnet.report.jsonforms import id_outcome_objects, printable

@@ -15,7 +15,7 @@ from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.client.values.checks import to_bytes
 from raftnet.errors import RaftnetError
-from raftnet.input.shellwords import queue_option
+from raftnet.input.quoting import queue_option
 from raftnet.report.jsonforms import default_dead_letter
 from raftnet.report.textrows import bound_option
 from raftnet.wire.queuecommands import Setting

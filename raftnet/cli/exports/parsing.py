@@ -30,8 +30,8 @@ from raftnet.client.values.settings import normalized, setting_values
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.input.bounded import limit_text
 from raftnet.input.jsonbounds import parse_json
-from raftnet.input.jsonquoting import field_names, repeated_name, shown_json
 from raftnet.input.plaintext import Options, clean_blocks, is_blank
+from raftnet.input.quoting import field_names, repeated_name, shown_json
 from raftnet.limits import MIB
 from raftnet.wire.restores import RestoreOptions
 from raftnet.wire.schedules import Schedule

@@ -43,7 +43,7 @@ from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import REROUTED
 from raftnet.client.core.shardsearch import ASK_EVERY_S_MAX, read_view
 from raftnet.errors import ErrorCode, NoAnswerError, RaftnetError, RefusedError
-from raftnet.input.shellwords import name_words
+from raftnet.input.quoting import name_words
 from raftnet.wire import queuecommands, queueresults, requests, shards
 from raftnet.wire.commands import Status
 from raftnet.wire.fields import encode_counted

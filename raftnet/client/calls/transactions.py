@@ -18,8 +18,7 @@ from raftnet.client.values.settings import normalized, setting_values
 from raftnet.client.values.statuses import check_status
 from raftnet.errors import MalformedError, RefusedError
 from raftnet.input.dicts import DICTS
-from raftnet.input.jsonquoting import field_names, shown_json
-from raftnet.input.quoting import shown
+from raftnet.input.quoting import field_names, shown, shown_json
 from raftnet.limits import MachineConfig
 from raftnet.wire import (commands, jobs, kvcommands, messagecommands, queuecommands, queueresults,
                           transactions)

@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 from raftnet.client.values.checks import U64_MAX, milliseconds, queue_name
 from raftnet.errors import MalformedError
-from raftnet.input.jsonquoting import shown_json
 from raftnet.input.quantities import read_size
-from raftnet.input.quoting import shown
+from raftnet.input.quoting import shown, shown_json
 from raftnet.input.rates import DAY_S, read_rate
 from raftnet.wire.queuecommands import Expired, Overflow, Setting
 from raftnet.wire.queueresults import Description

@@ -12,7 +12,7 @@ because the cluster itself works.
 from collections.abc import Iterator
 
 from raftnet.client.values.checks import to_bytes
-from raftnet.input.shellwords import queue_option
+from raftnet.input.quoting import queue_option
 from raftnet.report.backlogs import CrowdedQueue, OldQueue
 from raftnet.report.clusterview import ClusterView, Finding
 from raftnet.report.statusview import duration

@@ -14,7 +14,7 @@ key, with a row for each of its largest prefixes, and its total in the row b"".
 import math
 from collections.abc import Iterator
 
-from raftnet.input.shellwords import queue_option, shell_word
+from raftnet.input.quoting import queue_option, shell_word
 from raftnet.report.clusterview import ClusterView, Finding
 from raftnet.report.findings import disks, findings
 from raftnet.report.words import counted, shown_name

@@ -10,7 +10,7 @@ queue and `origin` the queue that they came from. In other notes `origin` is emp
 from collections import Counter
 from collections.abc import Iterator
 
-from raftnet.input.shellwords import queue_option
+from raftnet.input.quoting import queue_option
 from raftnet.report.clusterview import ClusterView, Finding
 from raftnet.report.statusview import duration
 from raftnet.report.words import counted, shown, shown_name

@@ -17,8 +17,8 @@ from raftnet.client.values.settings import normalized, setting_value
 from raftnet.config import WireConfig
 from raftnet.errors import MalformedError
 from raftnet.input.jsonbounds import TooManyValuesError
-from raftnet.input.jsonquoting import shown_json
 from raftnet.input.jsontext import read_json
+from raftnet.input.quoting import shown_json
 from raftnet.report.jsonforms import (
     description_object,
     listed_object,
