@@ -20,11 +20,8 @@ from raftnet.tasks.variables import Variable
 from raftnet.tasks.workflows import events
 
 
-class Connected(Protocol):
-    """The attributes of an App that its tasks and jobs use."""
-
-    name: str
-    headers: Source | None
+class _TaskSet(Protocol):
+    """The attributes of a TaskSet that tasks and jobs use."""
 
     @property
     def on_commit(self) -> bool: ...
@@ -35,6 +32,16 @@ class Connected(Protocol):
     def signature_of(self, task: str) -> Signature | None: ...
 
     def variable_of(self, task: str) -> Variable: ...
+
+
+class Connected(Protocol):
+    """The attributes of an App that its tasks and jobs use."""
+
+    name: str
+    headers: Source | None
+
+    @property
+    def _task_set(self) -> _TaskSet: ...
 
 
 apps = weakref.WeakKeyDictionary[Connected, None]()  # all of the process's apps, oldest first
@@ -82,7 +89,12 @@ class TaskJob[Result]:
         enqueuing_app = None
         if self._app is not declaring_app:
             enqueuing_app = self._app  # an app is pickled by name too
-        return _unpickle, (declaring_app.variable_of(task), self.queue, self.id, enqueuing_app)
+        return _unpickle, (
+            declaring_app._task_set.variable_of(task),
+            self.queue,
+            self.id,
+            enqueuing_app,
+        )
 
     def __copy__(self) -> Self:
         return self  # it is immutable
@@ -92,7 +104,7 @@ class TaskJob[Result]:
 
     def state(self) -> str:
         """Return "pending", "done", "failed", or "unknown" if nothing is stored about the job."""
-        return self._client_job(self._app.connection.client).state()
+        return self._client_job(self._app._task_set.connection.client).state()
 
     def result(self, timeout_s: Time | None = None, **unknown: Never) -> Result:
         """Wait for the job and return its result. Raises JobError if the job failed, is unknown, or
@@ -102,34 +114,40 @@ class TaskJob[Result]:
             from raftnet.tasks.integrations import transactions
 
             transactions.refuse_wait(self.queue, self.id, transactions.open_ones())
-        return self._decode_result(self._read_result(self._app.connection.client, timeout_s))
+        return self._decode_result(
+            self._read_result(self._app._task_set.connection.client, timeout_s)
+        )
 
     def progress(self) -> JobProgress:
         """Return the attempt and the last failure of a pending job, whether it is `running`, and
         the `value` of its newest report."""
-        return self._decode_progress(self._client_job(self._app.connection.client).progress())
+        return self._decode_progress(
+            self._client_job(self._app._task_set.connection.client).progress()
+        )
 
     def cancel(self, *, running: bool = False) -> bool:
         """Remove the job's message. Returns False if the job has ended, or is running and `running`
         is false. With `running`, its pool stops it soon, and its children are cancelled too."""
-        return self._client_job(self._app.connection.client).cancel(running=running)
+        return self._client_job(self._app._task_set.connection.client).cancel(running=running)
 
     def send(self, name: str, value: object = None) -> bool:
         """Store an event for the job's `receive`, and wake the job. Returns False if the job has
         ended, already has an event with this name, or has stored that event's timeout."""
-        job = self._client_job(self._app.connection.client)
+        job = self._client_job(self._app._task_set.connection.client)
         return job.send(name, events.encode(name, value, self._is_typed))
 
     async def asend(self, name: str, value: object = None) -> bool:
         """`send` for asyncio."""
         data = events.encode(name, value, self._is_typed)
-        return await self._app.connection.awaited(
+        return await self._app._task_set.connection.awaited(
             lambda client: self._client_job(client).send(name, data)
         )
 
     async def astate(self) -> str:
         """`state` for asyncio."""
-        return await self._app.connection.awaited(lambda client: self._client_job(client).state())
+        return await self._app._task_set.connection.awaited(
+            lambda client: self._client_job(client).state()
+        )
 
     async def aresult(self, timeout_s: Time | None = None, **unknown: Never) -> Result:
         """`result` for asyncio."""
@@ -138,22 +156,24 @@ class TaskJob[Result]:
             from raftnet.tasks.integrations import transactions
 
             refuse_wait = functools.partial(transactions.refuse_wait, self.queue, self.id)
-            await transactions.with_open_ones(refuse_wait, self._app.connection.is_testing)
-        data = await self._app.connection.awaited(
+            await transactions.with_open_ones(
+                refuse_wait, self._app._task_set.connection.is_testing
+            )
+        data = await self._app._task_set.connection.awaited(
             lambda client: self._read_result(client, timeout_s)
         )
         return self._decode_result(data)
 
     async def aprogress(self) -> JobProgress:
         """`progress` for asyncio."""
-        progress = await self._app.connection.awaited(
+        progress = await self._app._task_set.connection.awaited(
             lambda client: self._client_job(client).progress()
         )
         return self._decode_progress(progress)
 
     async def acancel(self, *, running: bool = False) -> bool:
         """`cancel` for asyncio."""
-        return await self._app.connection.awaited(
+        return await self._app._task_set.connection.awaited(
             lambda client: self._client_job(client).cancel(running=running)
         )
 
@@ -164,16 +184,16 @@ class TaskJob[Result]:
 
     @property
     def _app_connection(self) -> Connection:
-        return self._app.connection
+        return self._app._task_set.connection
 
     def _declaring_app(self, signature: Signature) -> Connected:
         """Return the app of the job's task. One app may enqueue the task of another."""
         candidates = [self._app, *apps]
         for app in candidates:
-            if app.signature_of(signature.name) is signature:
+            if app._task_set.signature_of(signature.name) is signature:
                 return app
         for app in candidates:  # the task was redefined since
-            if app.signature_of(signature.name) is not None:
+            if app._task_set.signature_of(signature.name) is not None:
                 return app
         raise TypeError(
             f"cannot pickle a job of the task {signature.name}, whose app no longer "
@@ -219,7 +239,7 @@ def _unpickle(
     variable: Variable, queue: str, id: int, enqueuing_app: Connected | None
 ) -> TaskJob[Any]:
     task = variable.import_task()
-    return TaskJob(queue, id, enqueuing_app or task.app, task.app.signature_of(task.name))
+    return TaskJob(queue, id, enqueuing_app or task.app, task.app._task_set.signature_of(task.name))
 
 
 def check_wait(method: str, timeout_s: Time | None, unknown: Mapping[str, object]) -> None:
@@ -241,14 +261,14 @@ def _from_json_form(data: dict[str, Any]) -> TaskJob[Any]:
     If several apps have that name, prefer the newest that has the job's task."""
 
     def suitability(app: Connected) -> tuple[bool, bool]:
-        return app.name == data["app"], app.signature_of(data["task"]) is not None
+        return app.name == data["app"], app._task_set.signature_of(data["task"]) is not None
 
     best_first = sorted(apps, key=suitability)[::-1]  # among equals, the newest comes first
     if not best_first or best_first[0].name != data["app"]:
         raise LookupError(f"this program has not imported the app {data['app']!r:.100}")
     signature = None
     for app in best_first:  # one app may enqueue the task of another
-        signature = app.signature_of(data["task"])
+        signature = app._task_set.signature_of(data["task"])
         if signature is not None:
             break
     return TaskJob(data["queue"], data["id"], best_first[0], signature)

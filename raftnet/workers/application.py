@@ -10,7 +10,7 @@ from raftnet.workers.attempts import Policy
 
 
 class Application(ABC):
-    """The methods of raftnet.tasks.App that a worker process calls."""
+    """The methods that a worker process calls. raftnet.tasks.taskset implements them."""
 
     # Set by the worker. It returns the process's event loop, which is needed to run a coroutine
     # that a plain task has returned.
@@ -57,3 +57,11 @@ class Application(ABC):
     @abstractmethod
     async def run_async(self, message: LeasedMessage) -> object:
         """Run a message's task: an async task in the event loop, a plain task in a thread."""
+
+
+class Servable(ABC):
+    """The base class of raftnet.tasks.App, which keeps the methods above from its users."""
+
+    @abstractmethod
+    def _as_application(self) -> Application:
+        """Return the object through which a worker serves this app."""

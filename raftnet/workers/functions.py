@@ -26,7 +26,7 @@ from typing import Any
 from raftnet.annotations import signature_of
 from raftnet.client.values.endings import reason_of
 from raftnet.errors import MalformedError, RaftnetError
-from raftnet.workers.application import Application
+from raftnet.workers.application import Application, Servable
 from raftnet.workers.channel import Program
 
 Function = Callable[..., Any]
@@ -329,7 +329,7 @@ def _check_can_be_served(function: object, name: str = "") -> None:
 
 def _is_app(value: object) -> bool:
     # Unlike `isinstance`, this does not read `value.__class__`, which may run a proxy's code.
-    return Application in type(value).__mro__
+    return Servable in type(value).__mro__
 
 
 def name_of(function: object) -> str:

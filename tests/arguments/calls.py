@@ -15,7 +15,6 @@ CONSTRUCTED = {"App", "AsyncClient", "Client", "Reject", "Retry"}
 
 # Public in name only: other parts of raftnet call them.
 INTERNAL = {
-    "App": "attach describe note_aborted run_async signature_of variable_of",
     "Call": "body delay operation with_headers",
     "Client": "learn",
     "Counts": "of",

@@ -174,7 +174,7 @@ class Scene:
                 return invoke(self.app)
             case "App":
                 self._new_app = App("tasks")
-                self._new_app.attach(self.client)
+                self._new_app._task_set.attach(self.client)
                 return invoke(self._new_app)
         return invoke(subject)
 
@@ -189,7 +189,7 @@ class Scene:
             case "App.task":
                 return await _use_task(self._new_app, result)
             case "App.configure" | "App.schedule":
-                return self._new_app.deploy()
+                return self._new_app._task_set.deploy()
             case "App.testing":
                 with result:
                     return self._new_app.task(double).enqueue(1).state()
@@ -281,7 +281,7 @@ async def _use_app(app):
         app.task(double).enqueue(1)
         messages = cluster.client.queue(app.name).peek()
         cluster.run()
-        return await _use_client(client), app.on_commit, messages, cluster.done()
+        return await _use_client(client), app._task_set.on_commit, messages, cluster.done()
 
 
 async def _use_task(app, task):
@@ -290,7 +290,7 @@ async def _use_task(app, task):
     with app.testing() as cluster:
         task.enqueue()
         (message,) = cluster.client.queue(task.options["queue"]).lease(1)
-        return app.describe(message), task.options
+        return app._task_set.describe(message), task.options
 
 
 def _in_test_cluster(use):

@@ -4,7 +4,7 @@ import re
 import unittest
 from pathlib import Path
 
-from raftnet import Client
+from raftnet import App, Client
 from tools.lookup import pages, python
 from tools.processes import ROOT
 
@@ -33,6 +33,12 @@ class ReferenceTest(unittest.TestCase):
     def test_each_public_method_has_a_description(self):
         lacking = re.findall(rf"`(.+)`<br>\n  {python.UNDESCRIBED}", read("reference/python.md"))
         self.assertEqual(lacking, [], "describe these in reference/python.md")
+
+    def test_an_app_has_no_public_name_that_the_page_lacks(self):
+        page = read("reference/python.md")
+        public = {name for name in dir(App("shop")) if not name.startswith("_")}
+        lacking = {name for name in public if f"`App.{name}" not in page}
+        self.assertEqual(lacking, {"name", "around", "headers"})  # arguments of App
 
     def test_a_new_method_lacks_a_description(self):
         self.addCleanup(delattr, Client, "novelty")

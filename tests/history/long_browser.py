@@ -25,7 +25,7 @@ class HistoryTest(BrowserShopCase):
     def setUp(self):
         self.whole = self.enterContext(Whole(1))
         self.use(self.whole.cluster.addresses)
-        orders.app.attach(self.client)
+        orders.app._task_set.attach(self.client)
         self.page = self.enterContext(Browser()).open(self.whole.url)
 
     def run_jobs(self, *options):

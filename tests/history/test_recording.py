@@ -22,7 +22,7 @@ class AppTest(PoolCase):
     def setUp(self):
         super().setUp()
         self.enterContext(mock.patch.object(history, "INTERVAL_S", 0.05))
-        orders.app.attach(self.client)
+        orders.app._task_set.attach(self.client)
 
     def test_each_way_to_end(self):
         began_ms = 1000 * time.time()

@@ -22,7 +22,7 @@ class TokensTest(ShopCase):
         reader = root.create_token("reader", "read", "shop")
         stranger = root.create_token("stranger", "read", "other")
         self.use([root.create_token("writer", "write", "shop")])
-        orders.app.attach(self.client)
+        orders.app._task_set.attach(self.client)
         self.pool("--history", "7d", target="tests.history.orders:app")
 
         def found(queue):

@@ -108,7 +108,7 @@ class Steady(unittest.TestCase):
     def test_twenty_minutes_at_a_thousand_tasks_per_second(self):
         """An enqueue that gets FULL raises an error, and a result that gets FULL is logged."""
         cluster = self.enterContext(LocalCluster(3, arguments=["--memory", "128M"])).start()
-        app.attach(client := self.enterContext(Client(cluster.addresses, LIMIT_S)))
+        app._task_set.attach(client := self.enterContext(Client(cluster.addresses, LIMIT_S)))
         pool = self.enterContext(
             subprocess.Popen(
                 [

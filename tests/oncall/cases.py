@@ -19,7 +19,7 @@ class ShopCase(unittest.TestCase):
         self.servers = servers
         self.client = self.enterContext(Client(",".join(servers), WAIT_S))
         self.queue = self.client.queue("shop")
-        shop.app.attach(self.client)
+        shop.app._task_set.attach(self.client)
 
     def pool(self, *options, target="tests.oncall.shop:app", root=ROOT):
         process = self.enterContext(

@@ -243,7 +243,7 @@ class TasksTest(Case):
             self.echo.using(unique="key").enqueue(1)
         for keep in ("1h", 0):
             with self.refused("but a call inside a database transaction needs the role write"):
-                oncommit.hold(self.app.connection, [self.echo.using(keep=keep).bind(1)])
+                oncommit.hold(self.app._task_set.connection, [self.echo.using(keep=keep).bind(1)])
         self.assertEqual(root.queue(self.name).describe().held_bytes, 0)
         with self.refused("but an event needs the role write"):
             self.echo.enqueue(1).send("paid")

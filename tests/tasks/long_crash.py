@@ -112,7 +112,7 @@ class Run:
     def run(self):
         """Run all workflows, and return the problems."""
         (self._folder / "faults").mkdir()
-        app.deploy()
+        app._task_set.deploy()
         with contextlib.ExitStack() as stack:
             self._file = stack.enter_context((self._folder / "journal").open("a+b"))
             for pool in self._pools:
@@ -187,7 +187,10 @@ class Run:
             return False
         if self._generated.has_unstarted_jobs():  # a follow-up could slip between two queues
             return False
-        counts = [app.client.queue(name).inspect(1, state="all")[1].by_state for name in app.queues]
+        counts = [
+            app.client.queue(name).inspect(1, state="all")[1].by_state
+            for name in app._task_set.queues
+        ]
         return not (
             any(sum(each.values()) > each["scheduled"] for each in counts)
             or any(pool.stalls for pool in self._pools)
@@ -331,7 +334,7 @@ def main():
         )
         try:
             with Client(servers, WAIT_S) as client:
-                app.attach(client)
+                app._task_set.attach(client)
                 run = Run(clusters, operator, servers, arguments.workflows, bool(arguments.broken))
                 problems = run.run()
             if arguments.broken:

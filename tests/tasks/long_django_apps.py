@@ -416,7 +416,7 @@ class OptionsTest(unittest.TestCase):
     def test_the_timeout(self):
         with (
             with_options(TIMEOUT="250ms"),
-            mock.patch.object(app, "_given", None),
+            mock.patch.object(app._task_set, "_given", None),
             mock.patch("raftnet.tasks.django.Client") as client,
         ):
             client.return_value.execute.side_effect = RaftnetError("down")

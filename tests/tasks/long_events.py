@@ -85,7 +85,7 @@ async def awaiting(number: int) -> None:
 
 def send_for_ever(servers):
     die_around_commands("senders")
-    app.attach(Client(servers, WAIT_S))
+    app._task_set.attach(Client(servers, WAIT_S))
     while True:
         for message in app.client.queue("senders").lease(LEASE_S, wait_s=10):
             (number, id), token = message.json(), uuid.uuid4().hex
@@ -187,7 +187,7 @@ def main():
     with clusters_of(1, nodes=3) as (cluster,), Client(cluster.endpoint, WAIT_S) as client:
         os.environ.update({FOLDER: cluster.directory, SEED: str(arguments.seed)})
         (folder() / "journal").touch()
-        app.attach(client)
+        app._task_set.attach(client)
         try:
             race(cluster, arguments.events)
             counts = judge(arguments.events)

@@ -301,7 +301,7 @@ class NamesUnderTypeChecking(ProgramCase):
         )
         importlib.import_module("billing")
         self.program = sys.modules["shop"]
-        self.program.app.attach(client=None)  # as a starting worker does
+        self.program.app._task_set.attach(client=None)  # as a starting worker does
         self.cluster = self.enterContext(self.program.app.testing())
         self.post("pay", {"amount": "12"})
         self.assert_seen(Decimal(12))

@@ -117,7 +117,9 @@ class DeclaringTest(AppCase):
         for name in ("shop/failed", "shop.dead"):
             self.app.configure(name, ttl="7d")
         self.app.schedule(self.note.using(queue="shop/nightly").bind(), cron="@daily")
-        self.assertEqual(self.app.queues, ["shop", "shop/mail", "shop/nightly", "shop/urgent"])
+        self.assertEqual(
+            self.app._task_set.queues, ["shop", "shop/mail", "shop/nightly", "shop/urgent"]
+        )
 
 
 class OptionsTest(AppCase):
@@ -175,9 +177,9 @@ class OptionsTest(AppCase):
 class DeploymentTest(AppCase):
     def deploy(self, declare):
         app = App("shop")
-        app.attach(self.client)
+        app._task_set.attach(self.client)
         declare(app, app.task(name="note")(lambda value=None: None))
-        app.deploy()
+        app._task_set.deploy()
         return [(each.queue, each.name, each.rule, each.group) for each in self.client.schedules()]
 
     def test_the_last_deploy_decides_about_the_schedules_of_the_code(self):
@@ -222,7 +224,7 @@ class DeploymentTest(AppCase):
             raise OSError
 
         with self.assertNoLogs("raftnet"):
-            self.app.deploy()
+            self.app._task_set.deploy()
         stubborn.enqueue()
         self.cluster.run("1h", raises=False)
         self.assertEqual(len(attempts), 26)
@@ -232,7 +234,7 @@ class DeploymentTest(AppCase):
         queue.configure(delivery_limit=3)
         self.app.task(name="many", retries=5)(print)
         with self.assertLogs("raftnet"):
-            self.app.deploy()
+            self.app._task_set.deploy()
         self.assertEqual(queue.describe().settings["delivery_limit"], 3)
 
     def test_retries_beyond_the_delivery_limit_are_reported(self):
@@ -240,15 +242,15 @@ class DeploymentTest(AppCase):
         self.app.task(name="fine", retries=19)(print)
         self.app.task(name="many", retries=20)(print)
         with self.assertLogs("raftnet") as logs:
-            self.app.deploy()
+            self.app._task_set.deploy()
         self.assertRegex("\n".join(logs.output), r"\AWARNING.*many has 20 retries.*=21\)\Z")
         self.app.task(name="more", attempts=50)(print)
         with self.assertLogs("raftnet") as logs:
-            self.app.deploy()
+            self.app._task_set.deploy()
         self.assertRegex("\n".join(logs.output), r"\AWARNING.*more has 50 attempts.*=50\)\Z")
         self.app.configure(delivery_limit=0)
         with self.assertNoLogs("raftnet"):
-            self.app.deploy()
+            self.app._task_set.deploy()
 
 
 class RunningTest(AppCase):
@@ -404,7 +406,7 @@ class RealNodeTest(unittest.TestCase):
 
     def test_a_tick_reaches_the_task_and_leaves_its_arguments_alone(self):
         self.app.schedule(self.note.bind("{tick}"), every=1)
-        self.app.deploy()
+        self.app._task_set.deploy()
         message = self.app.client.queue(self.app.name).dequeue(wait_s=60, lease_s=60)
         self.app.around.append(lambda job: contextlib.nullcontext(ticks.append(job.tick)))
         ticks = []

@@ -136,8 +136,8 @@ class AdviceTest(AppCase):
         def divide(shares: list[Share] | None, id: "UUID") -> "Missing": ...  # noqa: F821
 
         with self.assertLogs(level="WARNING") as logs:
-            self.app.deploy()
-            self.app.deploy()
+            self.app._task_set.deploy()
+            self.app._task_set.deploy()
         reasons = (
             "'Fraction' cannot be imported: .* 'OnlyInStubs', in Share",
             "'Missing' is not defined",

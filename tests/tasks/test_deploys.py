@@ -28,7 +28,7 @@ class OlderCodeTest(AppCase):
         return self.queue.submit(json={"task": "new", "args": [1]}, keep_s="9d", **options)
 
     def deploy(self, function, **options):
-        self.app._definitions.pop("new", None)
+        self.app._task_set._definitions.pop("new", None)
         if function:
             self.app.task(function, name="new", **options)
 

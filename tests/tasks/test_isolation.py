@@ -96,14 +96,14 @@ class OtherAppsTest(unittest.TestCase):
             contextvars.Context().run(first.enter_context, self.shop.testing())
             cluster = second.enter_context(self.shop.testing())
             first.close()
-            self.assertIs(self.shop.connection, cluster)
-        self.assertFalse(self.shop.connection.is_testing)
+            self.assertIs(self.shop._task_set.connection, cluster)
+        self.assertFalse(self.shop._task_set.connection.is_testing)
 
     def test_a_thread_of_a_fixture_uses_the_block_that_a_test_opens_later(self):
         with self.shop.testing():
             of_thread = contextvars.copy_context()
             with self.shop.testing() as inner:
-                self.assertIs(of_thread.run(lambda: self.shop.connection), inner)
+                self.assertIs(of_thread.run(lambda: self.shop._task_set.connection), inner)
 
     def test_concurrent_tests_keep_their_calls_apart(self):
         async def test(number, barrier):

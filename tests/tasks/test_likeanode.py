@@ -127,7 +127,7 @@ class LikeANodeTest(unittest.TestCase):
     def test_each_call_has_the_outcome_and_the_effect_that_it_has_on_a_node(self):
         with no_connections(), self.app.testing():
             in_memory = self.run_all_calls()
-        self.app.deploy()  # as `testing` does
+        self.app._task_set.deploy()  # as `testing` does
         on_a_node = self.run_all_calls()
         for name in AS_ON_A_NODE:  # ids carry a difference along, so stop at the first
             self.assertEqual(in_memory[name], on_a_node[name], name)

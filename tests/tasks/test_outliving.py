@@ -118,7 +118,7 @@ class EndedTestTest(unittest.TestCase):
         app, contexts = App("shop"), []
         with app.testing(eager=True) as cluster:
             app.task(name="copy")(lambda: contexts.append(contextvars.copy_context())).enqueue()
-        self.assertIsNot(contexts[0].run(lambda: app.connection), cluster)
+        self.assertIsNot(contexts[0].run(lambda: app._task_set.connection), cluster)
 
 
 class InheritingThreadsTest(PoolCase):

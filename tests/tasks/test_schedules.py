@@ -12,11 +12,11 @@ from tests.tasks.test_app import AppCase
 
 class OwnerTest(AppCase):
     def deploy(self, name, *schedules):
-        (app := App(name)).attach(self.client)
+        (app := App(name))._task_set.attach(self.client)
         task = app.task(name="note", queue="mail")(lambda: None)
         for each in schedules:
             app.schedule(task.bind(), every=5, name=each)
-        app.deploy()
+        app._task_set.deploy()
         return [each.name for each in self.client.schedules()]
 
     def test_an_app_removes_only_its_own(self):

@@ -195,7 +195,7 @@ class ValueTest(UntypedCase):
             pass
 
         with self.assertNoLogs("raftnet"):
-            self.app.deploy()
+            self.app._task_set.deploy()
 
 
 class FeatureTest(UntypedCase):
@@ -293,7 +293,7 @@ class FeatureTest(UntypedCase):
 
     def test_a_schedule_keeps_the_classes_of_its_arguments(self):
         self.app.schedule(self.echo.bind(ORDER), every=5)
-        self.app.deploy()
+        self.app._task_set.deploy()
         self.app.set_schedule("ada", self.echo.bind(PRICE), every=5)
         self.queue.run_schedule("task:echo")
         self.queue.run_schedule("ada")
@@ -307,7 +307,7 @@ class FeatureTest(UntypedCase):
 
     def test_a_typed_workflow_gathers_an_untyped_child(self):
         typed = App("shop")
-        typed.attach(self.cluster.client)
+        typed._task_set.attach(self.cluster.client)
 
         @typed.task
         def parent() -> None:
@@ -367,7 +367,7 @@ class TypedWorkerTest(UntypedCase):
         """Run the next message as the task `echo` of another app."""
         app = App("shop", typed=typed)
         app.task(name="echo")(function)
-        app.attach(self.cluster.client)
+        app._task_set.attach(self.cluster.client)
         (message,) = self.queue.lease(60)
         result = app(message)
         if not message.settled:

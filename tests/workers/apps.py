@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from raftnet.client import ErrorCode, RefusedError
 from raftnet.client.core.endpoint import endpoint_of
-from raftnet.workers.application import Application
+from raftnet.workers.application import Application, Servable
 from raftnet.workers.attempts import Policy
 
 if TYPE_CHECKING:
@@ -27,12 +27,15 @@ class Queues(enum.StrEnum):
     JOBS = "jobs"
 
 
-class Shop(Application):
+class Shop(Application, Servable):
     queues = tuple(Queues)
     client = None
 
     def __reduce__(self):
         return "app"
+
+    def _as_application(self):
+        return self
 
     @property
     def endpoint(self):

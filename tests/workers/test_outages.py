@@ -24,7 +24,7 @@ class Outages(PoolCase):
         self.enterContext(mock.patch.object(outages, "PAUSE_S_MIN", 0))
         self.worker = self.enterContext(outages.WorkerClient([self.leader.address], 0.1))
         self.app = App("jobs")
-        self.app.attach(self.worker)
+        self.app._task_set.attach(self.worker)
         self.mail = self.app.task(name="mail", queue="jobs/mail")(lambda: None)
 
     def run_job(self, function):

@@ -14,6 +14,17 @@ from tools.lookup import markdown
 
 UNDESCRIBED = "NO DESCRIPTION: write one here."
 _DESCRIBED_IN_THE_PAGE = ("Client", "Queue", "LeasedMessage")
+# Only raftnet's own programs need these members.
+_PLUMBING = {
+    "Client.awaited",
+    "Client.known_members",
+    "Client.known_nodes",
+    "Client.learn",
+    "Client.longest_s",
+    "Client.shard_map",
+    "LeasedMessage.note_end",
+    "Queue.enqueue_command",
+}
 _LITERALS = (type(None), bool, int, float, str, bytes)
 _ITEM = re.compile(r"^- `(?P<name>[\w.]+).*\n(?P<description>(?:  .*\n)+)", re.MULTILINE)
 
@@ -40,7 +51,7 @@ def _all_members(class_name: str, previous: str) -> str:
 
     members = {class_name: _resolve(class_name)}
     for name, value in inspect.getmembers(members[class_name]):
-        if not name.startswith("_"):
+        if not name.startswith("_") and f"{class_name}.{name}" not in _PLUMBING:
             members[f"{class_name}.{name}"] = value
     return "".join(
         markdown.item(_usage(name, value), descriptions.get(name, UNDESCRIBED))

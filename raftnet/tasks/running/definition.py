@@ -1,4 +1,4 @@
-"""The parts of a task (Definition) and of an App (Owner) that a run uses."""
+"""The parts of a task (Definition) and of its app (Owner) that a run uses."""
 
 import inspect
 from collections.abc import Callable
@@ -25,10 +25,13 @@ class Definition:
 
 
 class Owner(Protocol):
-    """The attributes of an App that a run uses."""
+    """The attributes of an app's TaskSet that a run uses."""
 
-    around: list[Hook]
-    headers: Source | None
+    @property
+    def around(self) -> list[Hook]: ...
+
+    @property
+    def headers(self) -> Source | None: ...
 
     @property
     def connection(self) -> Connection: ...

@@ -22,7 +22,7 @@ from raftnet.client.core.lazyimports import finish_own_imports
 from raftnet.client.core.unreachable import stay_silent
 from raftnet.errors import MalformedError
 from raftnet.workers import forwarding, functions
-from raftnet.workers.application import Application
+from raftnet.workers.application import Application, Servable
 from raftnet.workers.channel import OTHER_VERSION, VERSION, Channel, Described, Loaded, Startup
 from raftnet.workers.functions import Function
 from raftnet.workers.job.outages import WorkerClient
@@ -69,7 +69,8 @@ def _run(descriptor: int, wait_for_pool_death: Callable[[], object]) -> None:
 
 
 def load(channel: Channel, startup: Startup) -> Function | None:
-    """Load the user's code and return its function, or tell the pool why it cannot be loaded."""
+    """Load the user's code and return its function or Application, or tell the pool why it
+    cannot be loaded."""
     if startup.version != VERSION:
         channel.send(Loaded(error=OTHER_VERSION))
         return None
@@ -81,7 +82,8 @@ def load(channel: Channel, startup: Startup) -> Function | None:
     try:
         function = _import_function(startup)
         functions.check_signature(function)
-        if isinstance(function, Application):
+        if isinstance(function, Servable):
+            function = function._as_application()
             functions.prepare(function)
     except MalformedError as error:
         channel.send(Loaded(error=str(error)))

@@ -38,7 +38,7 @@ def _check_plan(seed, arguments, release):
                 with Client(cluster.endpoint, running.WAIT_S) as operator:
                     servers = operator.create_token("app", prefix="shop")
             with Client(servers, running.WAIT_S) as client:
-                application.app.attach(client)
+                application.app._task_set.attach(client)
                 run = running.Run(cluster, servers, is_disturbed, release)
                 try:
                     run.run()

@@ -49,7 +49,7 @@ class Run(Interpreter):
         self.record("run", queue=raftnet.tasks.current().queue)
         if not self.job.has_shortcut:
             return await self.run()
-        now, finished = self.tasks.app.connection.now, self.world.finished
+        now, finished = self.tasks.app._task_set.connection.now, self.world.finished
         if self.path not in finished or now() < finished[self.path][1]:
             finished.setdefault(self.path, (await self.run(), now() + SHORTCUT_S - 1))
             await self.do_sleep(self.path, SHORTCUT_S)

@@ -80,8 +80,8 @@ class Simulation:
         self.started, self.unsent, self.failures = set(), {}, Counter()
         self.changed = asyncio.Event()
         self.tasks = Tasks(raftnet.tasks.App("shop"), self)
-        self.tasks.app.attach(self.client)
-        self.tasks.app.connection.now = lambda: _EPOCH + self.loop.time()
+        self.tasks.app._task_set.attach(self.client)
+        self.tasks.app._task_set.connection.now = lambda: _EPOCH + self.loop.time()
 
     # --- for the tasks
 
@@ -139,7 +139,7 @@ class Simulation:
         value, error = None, None
         token = _message.set(message)
         try:
-            value = await self.tasks.app.run_async(message)
+            value = await self.tasks.app._task_set.run_async(message)
         except Exception as found:  # noqa: BLE001  # as a pool does
             error = found
         _message.reset(token)

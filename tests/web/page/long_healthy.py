@@ -44,7 +44,7 @@ def start_work(stack, cluster):
     )
     stack.callback(pool.kill)
     client = stack.enter_context(Client(cluster.addresses, LIMIT_S))
-    shop.app.attach(client)
+    shop.app._task_set.attach(client)
     for customer in range(20):
         shop.remind.enqueue(str(customer))
     client.queue("shop").schedule("tick", json={"task": "resize", "args": [0]}, every_s=2, ttl_s=30)
