@@ -4,7 +4,7 @@
 A call at import, in setUp or in a helper class selects all tests of its module. Call `runs` in the
 module of the test or of a base class; a call elsewhere does not select the test.
 Its arguments are those of unittest.
-`--only FOLDER...` and `--without FOLDER...` choose among the folders of tests/.
+`--only FOLDER...` and `--without FOLDER...` choose folders of tests/, such as `web.api`.
 `--longest` runs only the modules that give `runs` a third number, and uses that number.
 """
 
@@ -103,6 +103,12 @@ def _modules(pattern: str = r"^from tests\.thorough import") -> list[str]:
     ]
 
 
+def _folders_of(module: str) -> set[str]:
+    """Return the folders below tests/ that contain a module, such as `web` and `web.api`."""
+    names = module.split(".")[1:-1]
+    return {".".join(names[: depth + 1]) for depth in range(len(names))}
+
+
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
     for option in ("--only", "--without"):
@@ -110,7 +116,7 @@ if __name__ == "__main__":
             option,
             nargs="+",
             default=[],
-            choices=sorted({name.split(".")[1] for name in _modules()}),
+            choices=sorted({folder for name in _modules() for folder in _folders_of(name)}),
         )
     parser.add_argument("--longest", action="store_true")
     chosen, others = parser.parse_known_args()
@@ -125,8 +131,8 @@ if __name__ == "__main__":
             *(
                 name
                 for name in modules
-                if (folder := name.split(".")[1]) not in chosen.without
-                and (folder in chosen.only or not chosen.only)
+                if _folders_of(name).isdisjoint(chosen.without)
+                and (_folders_of(name).intersection(chosen.only) or not chosen.only)
             ),
         ],
     )

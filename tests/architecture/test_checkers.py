@@ -6,6 +6,7 @@ import tomllib
 import unittest
 from pathlib import Path
 
+from tests.support import checkout
 from tools.processes import ROOT
 
 
@@ -25,10 +26,7 @@ class ExemptFilesTest(unittest.TestCase):
     def test_mypy_skips_the_same_source_files(self):
         settings = configparser.ConfigParser()
         settings.read(Path(ROOT, ".mypy.ini"), "utf-8")
-        source = [*Path(ROOT).glob("*.py")]
-        for folder in ("raftnet", "tools", ".ci"):
-            source += Path(ROOT, folder).rglob("*.py")
-        paths = {path.relative_to(ROOT).as_posix() for path in source}
+        paths = set(checkout.paths("*.py", "raftnet/**/*.py", "tools/**/*.py", ".ci/**/*.py"))
         skipped = {path for path in paths if re.search(settings["mypy"]["exclude"], path)}
         self.assertEqual(skipped, paths.intersection(exempt_files()))
 

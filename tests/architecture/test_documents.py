@@ -7,8 +7,8 @@ import unittest
 from collections.abc import Iterator
 
 from raftnet.manual import page_path
+from tools.processes import ROOT
 
-ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 MANUAL = "raftnet/docs"
 WALK = "raftnet/README.md"
 # Words that readers search for, and the page that has a section about each.
@@ -82,7 +82,9 @@ class DocumentsTest(unittest.TestCase):
     """Links, citations, and the names in the walk through the source."""
 
     def test_links_lead_somewhere(self):
-        found = [fault for path in paths(".md") for fault in faults(path, read(path))]
+        pages = list(paths(".md"))
+        self.assertIn(WALK, pages)
+        found = [fault for path in pages for fault in faults(path, read(path))]
         self.assertEqual(found, [])
 
     def test_cited_pages_and_headings_are_there(self):

@@ -8,7 +8,9 @@ import os
 import re
 import unittest
 
-TESTS = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+from tools.processes import ROOT
+
+TESTS = os.path.join(ROOT, "tests")
 HELD_BY = """
 a late disk job does not vouch for what was overwritten
     test_late_job_does_not_vouch_for_what_was_overwritten late_sync.txt late_sync_two_leaders.txt

@@ -6,6 +6,7 @@ import unittest
 from pathlib import Path
 
 from tests.architecture.test_checkers import exempt_files
+from tests.support import checkout
 from tools.processes import ROOT
 
 # ruff finds all other unused imports. It takes any use of `a` as a use of `import a.b`.
@@ -66,7 +67,7 @@ def unused_imports(text):
 
 class SideEffects(unittest.TestCase):
     def test_each_import_is_used(self):
-        paths = [*Path(ROOT).glob("*.py"), *Path(ROOT, "raftnet").rglob("*.py")]
+        paths = checkout.files("*.py", "raftnet/**/*.py")
         exempt = {Path(ROOT, name) for name in exempt_files()}
         unused = []
         for path in paths:

@@ -4,7 +4,9 @@ import re
 import unittest
 from pathlib import Path
 
-PACKAGE = Path(__file__).resolve().parents[2] / "raftnet"
+from tools.processes import ROOT
+
+PACKAGE = Path(ROOT, "raftnet")
 # These read only what their own parent or child process has written to a pipe.
 OWN_PIPES = {
     "cli/supervision/holder.py",

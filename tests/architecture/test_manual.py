@@ -1,6 +1,5 @@
 """README's table leads to the pages for users, and they keep the manual's conventions."""
 
-import glob
 import os
 import re
 import tomllib
@@ -8,8 +7,9 @@ import unittest
 
 from tests.architecture.test_documents import MANUAL, ROOT, anchor, paths, read
 from tests.documents import blocks
+from tests.support import checkout
 
-ALL_PAGES = sorted(glob.glob(f"{MANUAL}/**/*.md", root_dir=ROOT, recursive=True))
+ALL_PAGES = checkout.paths(f"{MANUAL}/**/*.md")
 PAGES = [page for page in ALL_PAGES if "/internals/" not in page]
 DEMONSTRATION, SPEED = f"{MANUAL}/exploring/demonstration.md", f"{MANUAL}/operating/speed.md"
 GUIDES = [page for page in PAGES if page not in (DEMONSTRATION, SPEED)]

@@ -3,7 +3,6 @@
 import ast
 import unittest
 from contextlib import suppress
-from pathlib import Path
 
 from raftnet.client import Queue
 from raftnet.client.aio.queue import AsyncQueue
@@ -21,9 +20,10 @@ from raftnet.wire.operations import (
     select,
 )
 from raftnet.wire.text import describe
+from tests.support import checkout
+from tools.processes import ROOT
 from tools.simulation.reference import Reference
 
-ROOT = Path(__file__).resolve().parents[2]
 # Beside the rows of wire/operations.py and the `@handles` marks in machine/.
 TABLES = [("raftnet/wire/text/describe.py", "_TEXTS")]
 SHARDING = {
@@ -109,7 +109,7 @@ class CompletenessTest(unittest.TestCase):
     def test_no_operation_has_two_handlers(self):
         marked = [
             name
-            for path in (ROOT / "raftnet/machine").rglob("*.py")
+            for path in checkout.files("raftnet/machine/**/*.py")
             for node in ast.walk(ast.parse(path.read_text(encoding="utf-8")))
             for decorator in getattr(node, "decorator_list", ())
             for name in named(decorator, {})
@@ -166,7 +166,7 @@ class NoOtherTableTest(unittest.TestCase):
     def test_the_product_has_no_other_table(self):
         found = [
             (path.relative_to(ROOT).as_posix(), name)
-            for path in sorted((ROOT / "raftnet").rglob("*.py"))
+            for path in checkout.files("raftnet/**/*.py")
             for name in tables_in(path.read_text(encoding="utf-8"))
         ]
         self.assertEqual(found, TABLES, "add a column to wire/operations.py and derive from that")

@@ -7,8 +7,9 @@ import unittest
 from pathlib import Path
 
 from raftnet.wire.reservedkeys import FAMILIES, ZATT_PREFIX, Protection
+from tools.processes import ROOT
 
-PACKAGE = Path(__file__).resolve().parents[2] / "raftnet"
+PACKAGE = Path(ROOT, "raftnet")
 WORDS = {
     Protection.NEVER: "no",
     Protection.ALWAYS: "always",

@@ -40,7 +40,7 @@ from raftnet.web.dashboard.moment import moment_object
 from raftnet.web.dashboard.rings import Rings
 from raftnet.web.dashboard.sentences import finding_object
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
-from tests.support import bytecode, forks
+from tests.support import bytecode, checkout, forks
 
 setUpModule = forks.instead_of_starts
 
@@ -56,7 +56,7 @@ def trees() -> dict[str, ast.Module]:
     return {
         path.relative_to(PACKAGE).as_posix(): ast.parse(path.read_text("utf-8"))
         for folder in ("client", "shards", "workers", "report", "cli", "web")
-        for path in (PACKAGE / folder).rglob("*.py")
+        for path in checkout.files(f"raftnet/{folder}/**/*.py")
     }
 
 

@@ -10,6 +10,7 @@ from collections import defaultdict
 from pathlib import Path
 
 from raftnet.cli.commands import catalog
+from tests.support import checkout
 from tools.processes import ROOT
 
 PACKAGE = Path(ROOT, "raftnet")
@@ -52,7 +53,7 @@ def templates() -> dict[str, set[str]]:
             visit(child, path, node.name if isinstance(node, ast.FunctionDef) else function)
 
     for pattern in SOURCES:
-        for path in PACKAGE.glob(pattern):
+        for path in checkout.files(f"raftnet/{pattern}"):
             tree = ast.parse(path.read_text("utf-8"))
             visit(tree, path.relative_to(PACKAGE).as_posix(), "<module>")
     return dict(found)

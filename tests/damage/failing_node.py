@@ -12,7 +12,7 @@ from pathlib import Path
 
 VARIABLE = "BAD_SECTORS"
 SECTOR_BYTES = 4096
-ROOT = Path(__file__).parents[2]
+ROOT = next(folder for folder in Path(__file__).parents if (folder / "node.py").exists())
 _real_pread = os.pread
 
 

@@ -11,7 +11,6 @@ The check is that of `mypy --strict`. Only the pages in STRICT must also annotat
 """
 
 import ast
-import glob
 import re
 import subprocess
 import sys
@@ -19,6 +18,7 @@ import tempfile
 from pathlib import Path
 
 from tests.documents import blocks
+from tests.support import checkout
 from tools.processes import ROOT
 
 # The only packages that may be missing. `project` and `shop` are the reader's Django project.
@@ -92,11 +92,11 @@ def modules_of(page: str) -> list[str]:
 
 def main(checker: list[str]) -> int:
     """Print the errors, and return the checker's exit status."""
-    pages = ["README.md", *sorted(glob.glob("raftnet/docs/**/*.md", root_dir=ROOT, recursive=True))]
+    pages = ["README.md", *checkout.paths("raftnet/docs/**/*.md")]
     modules = [(page, source) for page in pages for source in modules_of(page)]
     modules += [
         (path, Path(ROOT, path).read_text("utf-8"))
-        for path in sorted(glob.glob("tests/documents/typed_*.py", root_dir=ROOT))
+        for path in checkout.paths("tests/documents/typed_*.py")
     ]
     assert {page for page, _ in modules} >= set(STRICT), "a page in STRICT has no examples"
     with tempfile.TemporaryDirectory() as folder:

@@ -1,6 +1,5 @@
 """Each page is typed in, from top to bottom, and gives what it shows."""
 
-import glob
 import re
 import shutil
 import unittest
@@ -8,8 +7,7 @@ import unittest
 from tests.documents import blocks
 from tests.documents.left_out import BLOCKS, DOCUMENTS, LONGER, is_among
 from tests.documents.terminal import Terminal
-from tests.support import forks
-from tools.processes import ROOT
+from tests.support import checkout, forks
 
 setUpModule = forks.instead_of_starts
 
@@ -17,9 +15,9 @@ MANUAL = "raftnet/docs"
 PAGES = [
     "README.md",
     *(
-        f"{MANUAL}/{name}"
-        for name in sorted(glob.glob("**/*.md", root_dir=f"{ROOT}/{MANUAL}", recursive=True))
-        if name not in DOCUMENTS
+        page
+        for page in checkout.paths(f"{MANUAL}/**/*.md")
+        if page.removeprefix(f"{MANUAL}/") not in DOCUMENTS
     ),
 ]
 

@@ -11,11 +11,12 @@ import selectors
 import sys
 import threading
 import time
+from pathlib import Path
 from typing import Any
 
 LONG_S = 0.010
 VARIABLE = "RAFTNET_TURNS"
-ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+ROOT = str(next(folder for folder in Path(__file__).parents if (folder / "node.py").exists()))
 
 
 def watch(path: str) -> None:

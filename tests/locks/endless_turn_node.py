@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 if __name__ == "__main__":
-    root = Path(__file__).parents[2]
+    root = next(folder for folder in Path(__file__).parents if (folder / "node.py").exists())
     sys.path[0] = str(root)
     from raftnet.config import GatewayConfig
 

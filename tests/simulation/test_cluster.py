@@ -21,8 +21,8 @@ from tools.simulation.jobinvariants import FEATURES
 from tools.simulation.messageinvariants import CANCELLED, PROMOTED
 from tools.simulation.network import NetworkProfile
 from tools.simulation.pagefiles import FOUND_DAMAGE, READ, REPAIRS, TAKEN_OVER
+from tools.processes import ROOT
 
-ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 _SEEDS_MAX = 40
 
 

@@ -15,8 +15,6 @@ import sys
 import time
 from concurrent.futures import as_completed
 
-sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)))))
-
 from tests.simulation import (
     broken_jobs, broken_members, broken_messages, broken_node, broken_paging, broken_raft,
     broken_receives, broken_sectors, broken_shards, broken_snapshots, broken_work)

@@ -7,7 +7,7 @@ import os
 import unittest
 from unittest import mock
 
-from tests.support import selection
+from tests.support import checkout, selection
 from tests.support.parallel import cases_of
 
 WITH_REAL_PROCESSES = {
@@ -54,6 +54,6 @@ class SelectionTest(unittest.TestCase):
         self.assertIn(slow, classes_of(unittest.TestLoader().loadTestsFromName("tests.documents")))
 
     def test_every_folder_of_tests_can_be_named(self):
-        for path in (selection.ROOT / "tests").rglob("test_*.py"):
+        for path in checkout.files("tests/**/test_*.py"):
             package = ".".join(path.parent.relative_to(selection.ROOT).parts)
             self.assertTrue(hasattr(importlib.import_module(package), "load_tests"), package)
