@@ -16,7 +16,7 @@ from typing import Any
 
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
-from tests.upgrade.programs import LAST_RELEASE, unpack
+from tests.support.releases import LAST_RELEASE, unpack
 from tools.processes import ROOT
 
 Parameters = list[tuple[str, str, bool]]  # name, kind, and whether it is required

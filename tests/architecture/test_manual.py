@@ -6,8 +6,7 @@ import tomllib
 import unittest
 
 from tests.architecture.test_documents import MANUAL, ROOT, anchor, paths, read
-from tests.documents import blocks
-from tests.support import checkout
+from tests.support import blocks, checkout
 
 ALL_PAGES = checkout.paths(f"{MANUAL}/**/*.md")
 PAGES = [page for page in ALL_PAGES if "/internals/" not in page]

@@ -11,7 +11,7 @@ import unittest
 
 from raftnet.client import Client
 from tests.celery.airflowsite import LIMIT_S, Site
-from tests.documents import blocks
+from tests.support import blocks
 from tests.support.secretfiles import secret_file
 from tools.processes import LocalCluster, wait_until
 

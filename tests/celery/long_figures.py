@@ -24,9 +24,8 @@ from tests.celery.project import LIMIT_S, Project, kill, secured_cluster, url_of
 from tests.celery.shop import add, late_note, note, third_time_lucky
 from tests.cli.quotedadvice import commands_in
 from tests.oncall.cases import BrowserShopCase
-from tests.sharding.stores import form_store
-from tests.support import launch, timelimits
-from tests.upgrade import programs
+from tests.support import launch, releases, timelimits
+from tests.support.stores import form_store
 from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.whole import Whole
 from tools.processes import LocalCluster, wait_until
@@ -323,7 +322,7 @@ class Views(FiguresCase, BrowserShopCase):
         self.assertEqual((pool["celery"], pool["busy"]), ("billing@here", 2))
 
         folder = self.enterContext(tempfile.TemporaryDirectory())
-        programs.unpack(programs.LAST_RELEASE, folder)
+        releases.unpack(releases.LAST_RELEASE, folder)
         rows = json.loads(launch.mqclient(self.servers, "tasks", "--json", root=folder).stdout)
         self.assertEqual(
             [(row["task"], row["failed"], row["running"]) for row in rows],

@@ -14,7 +14,7 @@ from pathlib import Path
 from unittest import mock
 
 from tests.celery.project import LIMIT_S, kill
-from tests.documents import blocks
+from tests.support import blocks
 from tests.support.secretfiles import secret_file
 from tools.processes import ROOT, LocalCluster, die_with_parent, own_environment
 

@@ -19,7 +19,7 @@ from tests.celery import troubles
 from tests.celery.project import LIMIT_S, Project, url_of
 from tests.celery.shop import echo, note
 from tests.celery.troubles import measure, noise
-from tests.upgrade import programs
+from tests.support import releases
 from tools.processes import ROOT, LocalCluster, wait_until
 
 MEBIBYTE = 1 << 20
@@ -148,7 +148,7 @@ class Workers(SizeCase):
 
     def test_a_worker_of_the_last_release_reads_a_compressed_task(self):
         folder = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-        programs.unpack(programs.LAST_RELEASE, folder)
+        releases.unpack(releases.LAST_RELEASE, folder)
         self.begin()
         self.start_worker(
             "old", "--pool", "solo", variables={"PYTHONPATH": os.pathsep.join([folder, ROOT])}

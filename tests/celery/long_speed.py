@@ -20,8 +20,7 @@ from typing import NamedTuple
 from tests.celery import shop
 from tests.celery.project import LIMIT_S, Project, url_of
 from tests.celery.redisserver import redis_server
-from tests.support import timelimits
-from tests.upgrade import programs
+from tests.support import releases, timelimits
 from tools.processes import HOST, LocalCluster
 
 ROUND_TRIPS = 150
@@ -78,7 +77,7 @@ def measure(project, worker, tasks):
 def released_worker():
     """Yield the variables with which a worker runs raftnet 0.3.0."""
     with tempfile.TemporaryDirectory(prefix="raftnet-") as folder:
-        programs.unpack(programs.VERSION_0_3_0, folder, "tests")
+        releases.unpack(releases.VERSION_0_3_0, folder, "tests")
         yield {"PYTHONPATH": folder}
 
 

@@ -17,8 +17,8 @@ from raftnet.cli.lines import lineinput
 from raftnet.cli.output import Output
 from raftnet.cli.shell import Prompt
 from raftnet.client import Client
-from tests.client.fakenode import FakeCluster
 from tests.support import launch
+from tests.support.fakenode import FakeCluster
 
 ROOT = Path(__file__).resolve().parents[2]
 

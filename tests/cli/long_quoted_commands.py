@@ -31,9 +31,9 @@ from raftnet.wire.memory import MemoryUse
 from raftnet.wire.statistics import Limit
 from raftnet.workers.activity.figures.poolfigures import Figures
 from tests.cli.quotedadvice import commands_in, fits, templates
-from tests.sharding.stores import store_of
 from tests.support import forks, launch
 from tests.support.secretfiles import secret_file
+from tests.support.stores import store_of
 from tools.processes import own_environment
 
 setUpModule = forks.instead_of_starts

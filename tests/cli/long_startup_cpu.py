@@ -13,7 +13,7 @@ import unittest
 
 from raftnet.client import Client
 from tests.support import timelimits
-from tests.upgrade.programs import LAST_RELEASE, unpack
+from tests.support.releases import LAST_RELEASE, unpack
 from tools.processes import ROOT, LocalCluster, own_environment
 
 COMMIT = "4d998c74"

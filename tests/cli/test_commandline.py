@@ -26,8 +26,8 @@ from raftnet.wire.auth import Role
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import STATE_VERSION
 from tests.cli.commandlines import CommandLineCase
-from tests.client import fakenode
-from tests.client.fakenode import Refuse
+from tests.support import fakenode
+from tests.support.fakenode import Refuse
 
 ROOT = Path(__file__).resolve().parents[2]
 

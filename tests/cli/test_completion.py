@@ -20,7 +20,7 @@ from raftnet.client import Client
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.input.suggestions import did_you_mean
 from tests.cli.commandlines import CommandLineCase
-from tests.client import fakenode
+from tests.support import fakenode
 
 PARSER = parsers.build_parser()
 UNLISTED = {"remove_server_from_list", "zatt"}

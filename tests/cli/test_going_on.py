@@ -23,7 +23,7 @@ from raftnet.errors import ErrorCode
 from raftnet.wire import requests
 from tests.cli.commandlines import CommandLineCase
 from tests.cli.terminals import Typed, wait_until_asleep
-from tests.client import fakenode
+from tests.support import fakenode
 from tests.thorough import only_thorough, runs
 
 

@@ -16,7 +16,7 @@ from raftnet.wire import commands
 from raftnet.wire.frames import Kind
 from tests.cli import test_commandline
 from tests.client.clustertime import ClusterTime
-from tests.client.fakenode import Refuse
+from tests.support.fakenode import Refuse
 
 CONFLICT = ("mqclient: CONFLICT: the condition is not met (the key {}), so nothing was changed; "
             "read the key again before you retry\n")

@@ -10,8 +10,8 @@ from raftnet.cli.lines.lineinput import read_lines
 from raftnet.cli.shell import split_line
 from raftnet.errors import ErrorCode, RefusedError
 from tests.cli.commandlines import CommandLineCase
-from tests.client import fakenode
-from tests.client.fakenode import Refuse
+from tests.support import fakenode
+from tests.support.fakenode import Refuse
 
 LONG = bytes(1024 * 1024 + 1)
 

@@ -10,7 +10,7 @@ from raftnet.cli.editing.notation import split_arguments, split_line
 from raftnet.cli.parsers import build_parser
 from raftnet.errors import ErrorCode
 from tests.cli.commandlines import CommandLineCase
-from tests.client.fakenode import Refuse
+from tests.support.fakenode import Refuse
 
 ONE, TWO = ["enqueue", "--", "1"], ["enqueue", "--", "2"]
 

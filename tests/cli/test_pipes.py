@@ -23,8 +23,7 @@ from raftnet.client.calls.operation import OPERATION_AT
 from raftnet.wire import commands, requests
 from raftnet.wire.operations import Operation
 from tests.cli.test_going_on import GoingOn
-from tests.client import fakenode
-from tests.support import launch
+from tests.support import fakenode, launch
 from tests.thorough import runs
 from tools.processes import wait_until
 

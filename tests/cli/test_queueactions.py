@@ -16,7 +16,7 @@ from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.queueresults import Outcome
 from tests.cli import test_commandline
-from tests.client import fakenode
+from tests.support import fakenode
 from tests.client.clustertime import ClusterTime
 
 

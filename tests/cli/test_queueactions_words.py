@@ -18,7 +18,7 @@ from raftnet.machine.contents import settings
 from raftnet.report.jsonforms import default_dead_letter
 from raftnet.wire.commands import Status
 from tests.cli import test_commandline
-from tests.client import fakenode
+from tests.support import fakenode
 from tests.wire.document import DOCUMENT
 
 

@@ -17,9 +17,8 @@ from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import MemberStatus, NodeStatus, encode_status
 from raftnet.wire.statistics import NUMBERS, Statistics, Table, encode_statistics_reply
-from tests.support import forks, secretfiles
+from tests.support import forks, releases, secretfiles
 from tests.support.steadyleader import STEADY_LEADER
-from tests.upgrade import programs
 from tools.processes import HOST, LocalCluster, free_ports, own_environment, wait_until
 
 setUpModule = forks.instead_of_starts
@@ -188,8 +187,8 @@ class RealNodes(unittest.TestCase):
 
     def test_nodes_of_the_last_release(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
-        programs.unpack(programs.LAST_RELEASE, folder)
-        with forks.none(), programs.nodes_of(folder), LocalCluster(2) as cluster:
+        releases.unpack(releases.LAST_RELEASE, folder)
+        with forks.none(), releases.nodes_of(folder), LocalCluster(2) as cluster:
             for address in cluster.start().addresses:
                 self.assertEqual(self.until("is ready", address), 0)
 

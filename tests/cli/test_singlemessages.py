@@ -13,8 +13,8 @@ from raftnet.cli.display.replayed import Replay
 from raftnet.client import Client, ErrorCode, NoAnswerError, RefusedError
 from tests.cli.commandlines import CommandLineCase
 from tests.client.clustertime import ClusterTime
-from tests.client.fakenode import SILENT_AFTER
 from tests.report.celerymessages import CALL, TASK_ID, celery_message
+from tests.support.fakenode import SILENT_AFTER
 
 HOSTILE = "a\x1b[2J\r\n7\t\x9b\u202e\udcffz"
 ESCAPED = r"a\x1b[2J\r\n7\t\x9b\u202e\xffz"

@@ -18,7 +18,7 @@ from raftnet.wire.statistics import (
     encode_statistics_reply,
 )
 from tests.cli.commandlines import CommandLineCase
-from tests.client.fakenode import FakeNode
+from tests.support.fakenode import FakeNode
 
 PAGE = 2  # queues in one answer
 AGE_MS = 90_000  # of all messages

@@ -13,8 +13,8 @@ from raftnet.errors import ErrorCode
 from raftnet.wire import requests
 from raftnet.wire.frames import Kind
 from tests.cli.commandlines import CommandLineCase
-from tests.client.fakenode import Refuse
 from tests.support import launch
+from tests.support.fakenode import Refuse
 
 
 class Terminal(CommandLineCase):

@@ -12,9 +12,9 @@ from raftnet.client.core.endpoint import endpoint_of
 from raftnet.report.clusterview import Look
 from raftnet.report.why import explain, look_around
 from tests.cli import test_commandline
-from tests.client.fakenode import FakeCluster
 from tests.report.test_why import REFUSED, Play
 from tests.support import timelimits
+from tests.support.fakenode import FakeCluster
 
 
 class WhyCommandTest(unittest.TestCase):

@@ -6,7 +6,7 @@ import time
 from raftnet.wire.commands import decode_batch, split_commands
 from raftnet.wire.operations import Operation
 from raftnet.wire.requests import REQUEST_HEAD_BYTES
-from tests.client.fakenode import FakeCluster
+from tests.support.fakenode import FakeCluster
 
 _LIMIT_S = 30.0
 

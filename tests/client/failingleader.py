@@ -10,7 +10,7 @@ from raftnet.errors import ErrorCode
 from raftnet.wire.commands import decode_batch, split_commands
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import REQUEST_HEAD_BYTES
-from tests.client import fakenode
+from tests.support import fakenode
 from tools.processes import wait_until
 
 LIMIT_S = 60.0  # only a guard against hanging

@@ -15,8 +15,8 @@ from raftnet.errors import ErrorCode
 from raftnet.wire import commands, requests, watches
 from raftnet.wire.frames import Kind
 from raftnet.wire.watches import Change, EventType
-from tests.client import fakenode
-from tests.client.fakenode import FakeCluster, Refuse
+from tests.support import fakenode
+from tests.support.fakenode import FakeCluster, Refuse
 
 LIMIT_S = 20.0
 

@@ -16,8 +16,8 @@ from raftnet.client import (
 )
 from raftnet.client.aio import cancelled
 from raftnet.errors import ErrorCode
-from tests.client.fakenode import Refuse
 from tests.client.test_async_client import LIMIT_S, AsyncCase
+from tests.support.fakenode import Refuse
 
 
 class LeavingTest(AsyncCase):

@@ -12,9 +12,9 @@ from raftnet.client.calls.operation import OPERATION_AT
 from raftnet.errors import ErrorCode
 from raftnet.wire import requests
 from raftnet.wire.operations import Operation
-from tests.client import fakenode
-from tests.client.fakenode import Refuse
 from tests.client.test_async_client import LIMIT_S, AsyncCase
+from tests.support import fakenode
+from tests.support.fakenode import Refuse
 from tests.thorough import runs
 
 

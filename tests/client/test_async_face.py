@@ -16,7 +16,7 @@ from tests.client import (
     test_watching,
 )
 from tests.client.asyncface import OnAsyncClient
-from tests.client.fakenode import FakeNode
+from tests.support.fakenode import FakeNode
 from tests.thorough import only_thorough
 
 tearDownModule = asyncface.end_loop

@@ -25,8 +25,8 @@ from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.snapshots import (Part, Taken, decode_read_snapshot, encode_snapshot_part,
                                     encode_snapshot_taken)
-from tests.client import fakenode
-from tests.client.fakenode import FakeCluster, Refuse
+from tests.support import fakenode
+from tests.support.fakenode import FakeCluster, Refuse
 from tests.support import launch, timelimits
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))

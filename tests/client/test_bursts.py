@@ -11,9 +11,9 @@ from raftnet.client import NoAnswerError
 from raftnet.client.aio import turns as async_turns
 from raftnet.client.blocking.connection import Connection
 from raftnet.client.core.clocks import clock
-from tests.client import fakenode
 from tests.client.test_async_client import AsyncCase
 from tests.client.test_sharing import SharingTest
+from tests.support import fakenode
 
 TURNS = 3
 BEHIND = "timed out behind earlier calls of this client, and was not executed"

@@ -11,7 +11,7 @@ from raftnet.wire import joining, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import MemberStatus, NodeStatus
 from tests.cli.test_commandline import CommandLineTest as CommandLine
-from tests.client.fakenode import DROP_AFTER, SILENT_AFTER, FakeCluster, Refuse
+from tests.support.fakenode import DROP_AFTER, SILENT_AFTER, FakeCluster, Refuse
 
 CLUSTER, OTHER = b"c" * 16, b"d" * 16
 NEW = 0xabc

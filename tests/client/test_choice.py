@@ -17,10 +17,11 @@ from raftnet.wire import auth, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.greeting import Sharding
 from raftnet.wire.requests import NO_CLUSTER
-from tests.client import asyncface, fakenode, faketls
+from tests.client import asyncface, faketls
 from tests.client.asyncface import OnAsyncClient
-from tests.client.fakenode import FakeCluster, Refuse
 from tests.client.test_dialling import LIMIT_S, DiallingCase, Frozen, make_slow
+from tests.support import fakenode
+from tests.support.fakenode import FakeCluster, Refuse
 from tests.support.secretfiles import secret
 
 tearDownModule = asyncface.end_loop

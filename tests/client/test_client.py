@@ -22,8 +22,8 @@ from raftnet.machine.clients.closedsessions import ROW
 from raftnet.machine.machine import Machine
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.operations import STATE_VERSION
-from tests.client import fakenode
-from tests.client.fakenode import FakeCluster, Refuse
+from tests.support import fakenode
+from tests.support.fakenode import FakeCluster, Refuse
 
 HICCUPS = [fakenode.DROP_BEFORE, fakenode.DROP_AFTER, fakenode.GARBAGE, fakenode.SPLIT,
            Refuse(ErrorCode.BUSY), Refuse(ErrorCode.OUT_OF_ORDER), Refuse(ErrorCode.NOT_READY),

@@ -24,9 +24,9 @@ from raftnet.client.calls import consuming
 from raftnet.client.values.endings import reason_of
 from raftnet.errors import ErrorCode
 from raftnet.wire.operations import Operation
-from tests.client import fakenode
 from tests.client.clustertime import ClusterTime
-from tests.client.fakenode import FakeCluster, Refuse
+from tests.support import fakenode
+from tests.support.fakenode import FakeCluster, Refuse
 
 _LIMIT_S = 20.0
 

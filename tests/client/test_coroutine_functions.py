@@ -7,7 +7,7 @@ from unittest import mock
 from raftnet import App
 from raftnet.client import AsyncClient, AsyncQueue, Client, Queue
 from raftnet.client.aio.job import AsyncJob
-from tests.client.fakenode import FakeCluster
+from tests.support.fakenode import FakeCluster
 
 
 class CoroutineFunctionsTest(unittest.IsolatedAsyncioTestCase):

@@ -26,7 +26,7 @@ from raftnet.wire.address import parse_address
 from raftnet.zatt import cluster as zatt_cluster
 from tests.client import asyncface, faketls, test_link
 from tests.client.asyncface import OnAsyncClient
-from tests.client.fakenode import FakeCluster, Refuse
+from tests.support.fakenode import FakeCluster, Refuse
 from tests.support.secretfiles import secret
 from tools.processes import ROOT, wait_until
 

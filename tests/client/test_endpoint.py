@@ -24,7 +24,7 @@ from raftnet.wire.frames import Kind, encode_frame
 from raftnet.workers.pool import WorkerPool
 from raftnet.zatt import messagepack
 from raftnet.zatt.answers import Answers
-from tests.client import fakenode
+from tests.support import fakenode
 from tools.processes import wait_until
 
 MARK = 77

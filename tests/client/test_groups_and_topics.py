@@ -16,7 +16,7 @@ from raftnet.client.calls import dequeues, topics
 from raftnet.wire import commands, jobs, queuecommands
 from tests.client import asyncface
 from tests.client.clustertime import ClusterTime
-from tests.client.fakenode import DROP_AFTER, FakeCluster
+from tests.support.fakenode import DROP_AFTER, FakeCluster
 from tests.thorough import only_thorough
 
 tearDownModule = asyncface.end_loop

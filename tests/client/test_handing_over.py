@@ -16,8 +16,8 @@ from raftnet.errors import ErrorCode
 from raftnet.wire.operations import Operation
 from tests.client import asyncface, test_consuming
 from tests.client.clustertime import ClusterTime
-from tests.client.fakenode import Refuse
 from tests.client.test_async_client import LIMIT_S, AsyncCase
+from tests.support.fakenode import Refuse
 
 tearDownModule = asyncface.end_loop
 FIX = r"after its consume\(\) loop had acknowledged it.*use consume\(auto_ack=False\)"

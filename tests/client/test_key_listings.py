@@ -7,7 +7,7 @@ from unittest import mock
 from raftnet.client import Client, ListedKey
 from raftnet.client.calls import keys
 from tests.client import asyncface
-from tests.client.fakenode import FakeCluster
+from tests.support.fakenode import FakeCluster
 
 tearDownModule = asyncface.end_loop
 

@@ -8,7 +8,7 @@ from unittest import mock
 from raftnet.client import Client, MalformedError, NoAnswerError, RefusedError
 from raftnet.errors import ErrorCode
 from raftnet.tasks.testing.memory import MemoryClient
-from tests.sharding.stores import WAIT_S
+from tests.support.stores import WAIT_S
 from tools.processes import LocalCluster
 
 MIB = 1 << 20

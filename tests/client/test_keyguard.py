@@ -9,8 +9,8 @@ from raftnet.client import AsyncClient, Client, NoAnswerError, RefusedError
 from raftnet.tasks import App, report, step
 from raftnet.tasks.testing.memory import MemoryClient
 from raftnet.zatt import DistributedDict
-from tests.sharding.stores import WAIT_S, StoreCase, store_of
 from tests.support import forks
+from tests.support.stores import WAIT_S, StoreCase, store_of
 from tests.web.secured import Secured
 
 RESERVED = (

@@ -7,9 +7,9 @@ from unittest import mock
 from raftnet.cli.arguments import resumed
 from raftnet.client import Client, NoAnswerError
 from raftnet.client.core import clocks
-from tests.client import fakenode
-from tests.client.fakenode import FakeCluster
 from tests.client.test_client import unused_address
+from tests.support import fakenode
+from tests.support.fakenode import FakeCluster
 
 
 class LateTest(unittest.TestCase):

@@ -18,8 +18,8 @@ from raftnet.client.core.endpoint import endpoint_of
 from raftnet.errors import ErrorCode, NoAnswerError
 from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
-from tests.client import fakenode
-from tests.client.fakenode import FakeCluster, Refuse, next_link
+from tests.support import fakenode
+from tests.support.fakenode import FakeCluster, Refuse, next_link
 from tests.support import timelimits
 from tests.thorough import only_thorough
 

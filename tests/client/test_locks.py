@@ -19,8 +19,8 @@ from raftnet.client.calls import locks
 from raftnet.wire.operations import Operation
 from tests.client import asyncface
 from tests.client.clustertime import ClusterTime
-from tests.client.fakenode import FakeCluster
 from tests.support import forks, timelimits
+from tests.support.fakenode import FakeCluster
 from tests.thorough import only_thorough
 from tools.processes import LocalCluster
 

@@ -10,8 +10,8 @@ from raftnet.client.values import receipts
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.operations import Operation
 from tests.cli import test_commandline
-from tests.client import fakenode
 from tests.client.clustertime import ClusterTime
+from tests.support import fakenode
 
 
 class NewestFormsCase(unittest.TestCase):

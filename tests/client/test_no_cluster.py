@@ -7,7 +7,7 @@ from unittest import mock
 from raftnet import App
 from raftnet.client import AsyncClient, Client, NoAnswerError
 from raftnet.client.core import unreachable
-from tests.client.fakenode import FakeCluster
+from tests.support.fakenode import FakeCluster
 from tools.processes import HOST, free_ports
 
 LIMIT_S = 60.0

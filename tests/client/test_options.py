@@ -14,7 +14,7 @@ from raftnet.client import AsyncClient, Client, MalformedError, Retry
 from raftnet.client.values import times
 from tests.client import asyncface
 from tests.client.clustertime import ClusterTime
-from tests.client.fakenode import DROP_AFTER, FakeCluster
+from tests.support.fakenode import DROP_AFTER, FakeCluster
 
 tearDownModule = asyncface.end_loop
 NOW = datetime(2030, 1, 1, tzinfo=UTC)

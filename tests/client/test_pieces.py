@@ -10,7 +10,7 @@ from raftnet.client.calls import dequeues
 from raftnet.client.calls.keys import KEYS_PAGE
 from raftnet.errors import NoAnswerError
 from tests.cli.commandlines import CommandLineCase
-from tests.client import fakenode
+from tests.support import fakenode
 from tests.thorough import only_thorough
 
 PIECE = 10_000  # messages that one request may take

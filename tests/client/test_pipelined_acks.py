@@ -19,9 +19,10 @@ from raftnet.errors import ErrorCode
 from raftnet.wire import commands, queuecommands, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.operations import Operation
-from tests.client import asyncface, fakenode
-from tests.client.fakenode import FakeCluster, Refuse
+from tests.client import asyncface
 from tests.client.test_async_client import LIMIT_S, AsyncCase
+from tests.support import fakenode
+from tests.support.fakenode import FakeCluster, Refuse
 
 tearDownModule = asyncface.end_loop
 TEXTS = "0123456789"  # leased in batches: 0, 12, 3456, 789

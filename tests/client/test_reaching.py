@@ -10,8 +10,8 @@ from raftnet.client.core.nodes import Nodes
 from raftnet.client.core.session import ClientSession, Refusal
 from raftnet.errors import ErrorCode
 from tests.client import steadytime
-from tests.client.fakenode import FakeCluster, Refuse, next_link
 from tests.client.test_client import unused_address
+from tests.support.fakenode import FakeCluster, Refuse, next_link
 
 
 class MappedPortsTest(unittest.TestCase):

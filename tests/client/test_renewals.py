@@ -18,7 +18,7 @@ from raftnet.errors import NoAnswerError
 from raftnet.wire.operations import Operation
 from tests.client import asyncface
 from tests.client.failingleader import LIMIT_S, SHORT_TIMEOUT_S, FailingLeaderCase
-from tests.client.fakenode import SILENT_BEFORE
+from tests.support.fakenode import SILENT_BEFORE
 from tools.processes import wait_until
 
 tearDownModule = asyncface.end_loop

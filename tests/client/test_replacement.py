@@ -16,9 +16,10 @@ from raftnet.client.core.session import ClientSession
 from raftnet.errors import ErrorCode
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
-from tests.client import asyncface, fakenode
-from tests.client.fakenode import FakeCluster, Refuse
+from tests.client import asyncface
 from tests.client.test_session import error, frames_of
+from tests.support import fakenode
+from tests.support.fakenode import FakeCluster, Refuse
 from tests.thorough import runs
 
 tearDownModule = asyncface.end_loop

@@ -13,7 +13,7 @@ from raftnet.client.core.session import request_checksum
 from raftnet.errors import MalformedError, NoAnswerError
 from raftnet.wire import commands
 from tests.cli import test_commandline
-from tests.client import fakenode
+from tests.support import fakenode
 from tests.thorough import only_thorough
 
 ROOT = test_commandline.ROOT

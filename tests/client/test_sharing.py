@@ -17,7 +17,7 @@ from raftnet import errors
 from raftnet.client import Client, NoAnswerError
 from raftnet.client.core import leadersearch
 from raftnet.client.watching import PREFIX, watch
-from tests.client.fakenode import FakeCluster, next_link
+from tests.support.fakenode import FakeCluster, next_link
 from tests.thorough import only_thorough, runs
 
 _WAIT_S = 20.0

@@ -6,7 +6,7 @@ from unittest import mock
 from raftnet.client import Client
 from raftnet.client.core import timeouts
 from raftnet.client.internal.pooledwatch import PooledWatch
-from tests.client.fakenode import FakeCluster
+from tests.support.fakenode import FakeCluster
 from tools.processes import wait_until
 
 LIMIT_S = 30

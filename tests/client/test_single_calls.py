@@ -9,8 +9,8 @@ from raftnet.client.blocking.connection import Connection
 from raftnet.client.blocking.link import Link
 from raftnet.client.core import liveness, timeouts
 from raftnet.errors import ErrorCode, NoAnswerError, StateRefusedError
-from tests.client import fakenode
-from tests.client.fakenode import FakeCluster, Refuse, next_link
+from tests.support import fakenode
+from tests.support.fakenode import FakeCluster, Refuse, next_link
 
 
 class SingleCallTest(unittest.TestCase):

@@ -17,7 +17,7 @@ from raftnet.client import (
 from raftnet.wire import queuecommands, requests
 from tests.client import asyncface
 from tests.client.clustertime import ClusterTime
-from tests.client.fakenode import DROP_AFTER, FakeCluster
+from tests.support.fakenode import DROP_AFTER, FakeCluster
 
 tearDownModule = asyncface.end_loop
 

@@ -8,7 +8,7 @@ import unittest
 
 from raftnet.client import AsyncClient
 from raftnet.client.core.clocks import clock
-from tests.client import fakenode
+from tests.support import fakenode
 
 
 def compute(seconds):

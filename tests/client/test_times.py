@@ -12,7 +12,7 @@ from raftnet.wire.frames import Kind
 from raftnet.workers.pool import WorkerPool
 from tests.client import asyncface
 from tests.client.clustertime import ClusterTime
-from tests.client.fakenode import SILENT_AFTER, FakeCluster
+from tests.support.fakenode import SILENT_AFTER, FakeCluster
 
 tearDownModule = asyncface.end_loop
 FIVE_MINUTES = (300, "5m", timedelta(minutes=5))

@@ -24,7 +24,7 @@ from raftnet.wire.frames import FrameReader, Kind
 from raftnet.wire.operations import Operation
 from raftnet.wire.slots import INDEX_BITS
 from raftnet.wire.watches import Change, EventType, Watch, WatchWhat
-from tests.client.fakenode import FakeCluster, Refuse
+from tests.support.fakenode import FakeCluster, Refuse
 from tests.support import launch
 from tools.processes import wait_until
 

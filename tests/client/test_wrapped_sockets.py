@@ -10,8 +10,9 @@ import unittest
 from unittest import mock
 
 from raftnet.client import AsyncClient, Client, NoAnswerError
-from tests.client import asyncface, fakenode
-from tests.client.fakenode import FakeCluster
+from tests.client import asyncface
+from tests.support import fakenode
+from tests.support.fakenode import FakeCluster
 
 tearDownModule = asyncface.end_loop
 DEAD = "127.0.0.1:1"

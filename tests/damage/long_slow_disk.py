@@ -16,8 +16,8 @@ from unittest import mock
 from raftnet.client import Client
 from raftnet.localcluster import processes
 from tests.damage import slow_node
+from tests.support import releases
 from tests.support.timelimits import at_least
-from tests.upgrade import programs
 from tools.processes import LocalCluster, wait_until
 
 LIMIT_S = 120.0
@@ -58,7 +58,7 @@ class SlowDiskTest(unittest.TestCase):
 
     def test_writes_beside_a_release(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
-        programs.unpack(programs.VERSION_0_2_0, folder)
+        releases.unpack(releases.VERSION_0_2_0, folder)
         released = shutil.copy(slow_node.__file__, folder)
         for count in (1, 3):
             for sync_s in (0.1, 0.45, 1.3):

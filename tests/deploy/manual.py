@@ -10,8 +10,8 @@ import time
 from pathlib import Path
 
 from tests.deploy.containers import DEPLOY, WAIT_S
-from tests.documents import blocks
 from tests.documents.system import install_programs
+from tests.support import blocks
 from tools.processes import ROOT, own_environment
 
 # Sends its arguments to the test, and prints the answer.

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from tests.documents.blocks import Block
+from tests.support.blocks import Block
 
 DOCUMENTS = {
     "exploring/demonstration.md": "tests/tools/test_demo.py and test_demonstration.py play it",

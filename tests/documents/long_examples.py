@@ -6,9 +6,10 @@ python3 -m unittest tests.documents.long_examples
 import unittest
 from unittest import mock
 
-from tests.documents import blocks, terminal
+from tests.documents import terminal
 from tests.documents.left_out import LONGER, is_among
 from tests.documents.test_pages import PAGES
+from tests.support import blocks
 
 LIMIT_S = 300.0
 

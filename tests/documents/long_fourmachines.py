@@ -16,8 +16,9 @@ import subprocess
 import tempfile
 import unittest
 
-from tests.documents import blocks, system
-from tests.documents.blocks import Step
+from tests.documents import system
+from tests.support import blocks
+from tests.support.blocks import Step
 from tools.network.emulatednetwork import Network, unavailable
 from tools.processes import ROOT, wait_until
 

@@ -19,9 +19,8 @@ import unittest
 from pathlib import Path
 
 from raftnet import Client, LockError
-from tests.documents import blocks
 from tests.documents.terminal import Terminal
-from tests.support import forks, launch
+from tests.support import blocks, forks, launch
 from tests.support.secretfiles import secret_file
 from tools.processes import HOST, ROOT, LocalCluster, wait_until
 

@@ -10,11 +10,10 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from tests.documents import blocks
 from tests.documents.addresses import Addresses
 from tests.documents.shell import LIMIT_S, Shell
 from tests.documents.terminal import DEFAULTS
-from tests.support import bytecode
+from tests.support import blocks, bytecode
 from tests.systems.long_installed import free_row_of_ports
 from tools.processes import HOST, ROOT, wait_until
 

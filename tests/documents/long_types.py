@@ -17,8 +17,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.documents import blocks
-from tests.support import checkout
+from tests.support import blocks, checkout
 from tools.processes import ROOT
 
 # The only packages that may be missing. `project` and `shop` are the reader's Django project.

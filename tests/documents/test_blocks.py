@@ -2,9 +2,9 @@
 
 import unittest
 
-from tests.documents import blocks
 from tests.documents.addresses import Addresses
-from tests.documents.blocks import Block, Step
+from tests.support import blocks
+from tests.support.blocks import Block, Step
 
 
 class Parts(unittest.TestCase):

@@ -3,9 +3,8 @@
 import unittest
 from unittest import mock
 
-from tests.documents import blocks
 from tests.documents.terminal import Terminal
-from tests.support import forks
+from tests.support import blocks, forks
 from tests.thorough import only_thorough
 from tools.processes import HOST, free_ports, port_is_taken
 

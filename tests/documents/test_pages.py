@@ -4,10 +4,9 @@ import re
 import shutil
 import unittest
 
-from tests.documents import blocks
 from tests.documents.left_out import BLOCKS, DOCUMENTS, LONGER, is_among
 from tests.documents.terminal import Terminal
-from tests.support import checkout, forks
+from tests.support import blocks, checkout, forks
 
 setUpModule = forks.instead_of_starts
 

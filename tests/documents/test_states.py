@@ -6,7 +6,7 @@ import re
 from raftnet.wire import joining
 from raftnet.wire.frames import Kind
 from raftnet.wire.requests import ROLES
-from tests.documents.blocks import comes
+from tests.support.blocks import comes
 from tests.support.replicas import Node, Nodes, ReplicaCase
 from tools.processes import ROOT
 

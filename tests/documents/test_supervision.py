@@ -8,9 +8,8 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from tests.documents import blocks
 from tests.documents.system import install_programs, unit_name
-from tests.support import secretfiles
+from tests.support import blocks, secretfiles
 from tools.processes import (
     HOST,
     ROOT,

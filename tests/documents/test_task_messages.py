@@ -6,7 +6,7 @@ import re
 import unittest
 from urllib.parse import unquote
 
-from tests.documents import blocks
+from tests.support import blocks
 
 PAGE = "raftnet/docs/reference/task-messages.md"
 

@@ -10,9 +10,9 @@ from raftnet.wire import envelope
 from raftnet.wire.frames import Kind
 from raftnet.workers.activity.history import records as values
 from raftnet.workers.pool import WorkerPool, history
-from tests.client.fakenode import _Connection
 from tests.history import orders
 from tests.history.records import found_ids, found_records, stored
+from tests.support.fakenode import _Connection
 from tests.workers.pools import LIMIT_S, PoolCase
 
 APP = "tests.history.orders:app"

@@ -7,9 +7,9 @@ from raftnet.client import Client
 from tests.history import orders
 from tests.history.records import append, record
 from tests.oncall.cases import ShopCase
-from tests.sharding.stores import store_of
 from tests.support import forks, launch
 from tests.support.secretfiles import secret_file
+from tests.support.stores import store_of
 
 setUpModule = forks.instead_of_starts
 

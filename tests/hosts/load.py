@@ -11,8 +11,8 @@ from collections import Counter
 from typing import Any, NamedTuple
 
 from tests.hosts.table import WORKERS
-from tests.sharding.stores import WAIT_S
 from tests.support.load import LoadThread
+from tests.support.stores import WAIT_S
 from tools.processes import HOST, wait_until
 
 SENDERS = ("send_by_client", "send_by_app", "send_by_django", "send_by_celery")

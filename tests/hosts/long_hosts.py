@@ -26,8 +26,8 @@ from raftnet.client import Client, RaftnetError
 from tests.hosts import verdict
 from tests.hosts.load import ASGI_ACTIONS, WSGI_ACTIONS, Load, request
 from tests.hosts.table import HOSTS, WORKERS
-from tests.sharding.stores import WAIT_S, clusters_of, store_of
 from tests.support.secretfiles import secret_file
+from tests.support.stores import WAIT_S, clusters_of, store_of
 from tests.systems.long_installed import pip
 from tools.processes import (
     HOST,

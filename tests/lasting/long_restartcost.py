@@ -12,13 +12,12 @@ import unittest
 from typing import NamedTuple
 
 from raftnet.client import Client
-from tests.support import timelimits
-from tests.upgrade import programs
+from tests.support import releases, timelimits
 from tools.measure.benchcheckouts import cluster_of
 from tools.measure.benchusage import MIB, cpu_s, memory_bytes
 from tools.processes import ROOT
 
-RELEASE = next(each for each in programs.RELEASES if each.commit.startswith("9d3394c"))
+RELEASE = next(each for each in releases.RELEASES if each.commit.startswith("9d3394c"))
 KEYS, BATCH, ROUNDS = 500_000, 500, 9
 VALUE = "v" * 100
 WAIT_S = 120.0  # only a guard against hanging
@@ -56,7 +55,7 @@ def restart(cluster):
 class RestartTest(unittest.TestCase):
     def test_many_keys(self):
         release = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-        programs.unpack(RELEASE, release)
+        releases.unpack(RELEASE, release)
         costs = {self.enterContext(cluster_of(root, 1)): [] for root in (ROOT, release)}
         for cluster in costs:
             fill(cluster.start(WAIT_S))

@@ -10,8 +10,7 @@ import time
 
 from raftnet.client import Client
 from tests.locks.scene import BLOCKING, KINDS, LIBRARIES, WAIT_S, Contender, LockCase, used
-from tests.support import timelimits
-from tests.upgrade import programs
+from tests.support import releases, timelimits
 from tools.processes import LocalCluster, wait_until
 
 FROZEN_S = 1.0  # for each frozen waiter
@@ -85,8 +84,8 @@ class Delays(LockCase):
     def test_an_expired_holder_beside_the_last_release(self):
         todays_s = self.lateness_s(self.client, "lock_waiters_max")
         old = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-        programs.unpack(programs.VERSION_0_4_0, old)
-        with programs.nodes_of(old):
+        releases.unpack(releases.VERSION_0_4_0, old)
+        with releases.nodes_of(old):
             cluster = self.enterContext(LocalCluster(3)).start(WAIT_S)
         self.servers = ",".join(cluster.addresses)
         client = self.enterContext(Client(cluster.addresses, WAIT_S))

@@ -19,7 +19,7 @@ import unittest
 from raftnet import shards
 from raftnet.client import Client, RefusedError
 from tests.locks.scene import ASYNCIO, LIBRARIES, WAIT_S, LockCase, used
-from tests.sharding.stores import store_of
+from tests.support.stores import store_of
 from tools.processes import wait_until
 
 CONTENDERS = 8

@@ -7,16 +7,15 @@ import tempfile
 import unittest
 
 from tests.locks.scene import ASYNCIO, BLOCKING, GAP_S, KINDS, WAIT_S, LockCase, endless_turns, used
-from tests.support import forks
+from tests.support import forks, releases
 from tests.support.secretfiles import secret_file
-from tests.upgrade import programs
 from tools.processes import LocalCluster, wait_until
 
 
 def setUpModule():
     forks.instead_of_starts()
     folder = unittest.enterModuleContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-    programs.unpack(programs.VERSION_0_4_0, folder)
+    releases.unpack(releases.VERSION_0_4_0, folder)
     ReleaseCase.old = folder
 
 
@@ -26,7 +25,7 @@ class ReleaseCase(LockCase):
     @classmethod
     def start_old_nodes(cls, count, **options):
         cls.cluster = cls.enterClassContext(LocalCluster(count, **options))
-        with forks.none(), programs.nodes_of(cls.old):
+        with forks.none(), releases.nodes_of(cls.old):
             cls.cluster.start(WAIT_S)
 
 

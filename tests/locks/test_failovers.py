@@ -11,9 +11,9 @@ from tests.locks.scene import (
     endless_turns,
     used,
 )
-from tests.sharding.stores import store_of
 from tests.support import forks
 from tests.support.steadyleader import STEADY_LEADER
+from tests.support.stores import store_of
 from tools.processes import LocalCluster, wait_until
 
 setUpModule = forks.instead_of_starts

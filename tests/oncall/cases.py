@@ -9,8 +9,8 @@ from raftnet.client import Client
 from raftnet.client.internal.running import perform
 from raftnet.workers.activity.figures.surveys import figures
 from tests.oncall import shop
-from tests.sharding.stores import WAIT_S
 from tests.support import launch
+from tests.support.stores import WAIT_S
 from tools.processes import ROOT, wait_until
 
 

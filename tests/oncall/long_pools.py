@@ -6,9 +6,9 @@ from raftnet import shards
 from raftnet.client import RefusedError
 from tests.oncall import shop
 from tests.oncall.cases import ShopCase
-from tests.sharding.stores import WAIT_S, clusters_of, store_of
 from tests.support import launch
 from tests.support.steadyleader import STEADY_LEADER
+from tests.support.stores import WAIT_S, clusters_of, store_of
 from tests.web.page.whole import Whole
 
 

@@ -8,9 +8,9 @@ from raftnet import shards
 from raftnet.client import Client
 from tests.oncall import shop
 from tests.oncall.cases import ShopCase
-from tests.sharding.stores import WAIT_S, store_of
 from tests.support import forks, launch
 from tests.support.secretfiles import secret_file
+from tests.support.stores import WAIT_S, store_of
 
 setUpModule = forks.instead_of_starts
 

@@ -6,8 +6,8 @@ from raftnet.client import Client, RefusedError
 from raftnet.client.internal.running import perform
 from raftnet.wire.surveys import Subject, Survey
 from raftnet.workers.activity.figures import surveys
-from tests.sharding.stores import WAIT_S, clusters_of
 from tests.support.secretfiles import secret_file
+from tests.support.stores import WAIT_S, clusters_of
 
 
 class SurveysTest(unittest.TestCase):

@@ -23,8 +23,9 @@ from raftnet.errors import PinError
 from raftnet.security.tls import Certificates
 from raftnet.wire import requests
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
-from tests.client import asyncface, fakenode, faketls
-from tests.client.fakenode import Refuse
+from tests.client import asyncface, faketls
+from tests.support import fakenode
+from tests.support.fakenode import Refuse
 from tests.support.secretfiles import secret
 from tools.processes import free_ports, wait_until
 

@@ -20,9 +20,9 @@ from raftnet.web.sqs.dispatcher import OPERATIONS
 from raftnet.wire.reservedkeys import SQS_QUEUE
 from tests.client import asyncface
 from tests.security.test_commandline import run
-from tests.sharding.stores import WAIT_S, clusters_of
 from tests.support import forks, launch
 from tests.support.secretfiles import secret_file
+from tests.support.stores import WAIT_S, clusters_of
 from tests.web.sqs.signing import Peer
 from tools.processes import own_environment, wait_until
 

@@ -11,8 +11,8 @@ import json
 import subprocess
 import time
 
-from tests.sharding.stores import WAIT_S
 from tests.support import launch
+from tests.support.stores import WAIT_S
 
 _DISTURB_EVERY = 900  # keys of a listing, so at least once for each page
 _POLL_S = 0.005

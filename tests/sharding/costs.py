@@ -7,7 +7,7 @@ import time
 
 from raftnet import shards
 from raftnet.client import AsyncClient, Client
-from tests.sharding.stores import WAIT_S, clusters_of
+from tests.support.stores import WAIT_S, clusters_of
 
 NAME, VALUE = "cost", b"v" * 100
 CALLS = {  # in this order, each finds what it needs

@@ -14,9 +14,9 @@ from raftnet import shards
 from raftnet.client import RefusedError
 from raftnet.shards import moves as calls
 from raftnet.wire import moves
-from tests.sharding.stores import WAIT_S, StoreCase, clusters_of
 from tests.support.load import LoadThread
 from tests.support.steadyleader import STEADY_LEADER
+from tests.support.stores import WAIT_S, StoreCase, clusters_of
 
 MB = 1_000_000
 only_linux = unittest.skipUnless(sys.platform == "linux", "nodes measure their memory on Linux")

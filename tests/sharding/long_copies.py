@@ -18,8 +18,8 @@ from functools import partial
 from raftnet import shards
 from raftnet.client import AsyncClient, Client
 from tests.sharding.copyrecipes import RECIPES
-from tests.sharding.stores import WAIT_S, store_of
 from tests.support import launch
+from tests.support.stores import WAIT_S, store_of
 
 PREFIXES = (b"left/", b"right/")
 KEYS = 5_000

@@ -22,9 +22,9 @@ from pathlib import Path
 
 from raftnet import shards
 from raftnet.client import AsyncClient, Client, StateRefusedError
-from tests.sharding.stores import WAIT_S, store_of
 from tests.support import launch
 from tests.support.load import LoadThread
+from tests.support.stores import WAIT_S, store_of
 from tools.processes import ROOT, wait_until
 
 QUEUES = ("single", "stream", "task0", "task1", "task2")

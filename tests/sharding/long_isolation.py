@@ -22,9 +22,9 @@ from raftnet.security.credentials import read_url
 from tests.sharding import outageusers as users
 from tests.sharding.outagejobs import HEALTHY_VARIABLE, LEASE_S
 from tests.sharding.outageusers import BACKLOG, CALL_S, SHARDS, Pool, User, peer_of
-from tests.sharding.stores import WAIT_S, StoreCase, store_of
 from tests.support import launch
 from tests.support.secretfiles import secret_file
+from tests.support.stores import WAIT_S, StoreCase, store_of
 
 WAYS = ("kill", "suspend")
 USERS = ("clients", "new-clients", "consume", "locks", "pools", "http", "sqs", "revoked")

@@ -25,9 +25,9 @@ from raftnet.security.credentials import format_url, read_url
 from raftnet.wire import moves
 from raftnet.wire.shards import set_of
 from raftnet.wire.slots import COUNTER_MASK, slot_of
-from tests.sharding.stores import WAIT_S, StoreCase, clusters_of, store_of
 from tests.support import forks, launch
 from tests.support.secretfiles import secret_file
+from tests.support.stores import WAIT_S, StoreCase, clusters_of, store_of
 from tests.workers.pools import PoolCase
 from tools.processes import LocalCluster
 

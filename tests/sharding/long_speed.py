@@ -19,9 +19,9 @@ from raftnet.errors import ErrorCode
 from raftnet.localcluster.shards import form_store
 from raftnet.wire.slots import slot_of
 from tests.sharding import costs
-from tests.sharding.stores import WAIT_S, StoreCase, clusters_of
 from tests.support import timelimits
 from tests.support.load import LoadThread
+from tests.support.stores import WAIT_S, StoreCase, clusters_of
 from tools.measure import countruns
 from tools.measure.countsteps import MeasuredCluster
 from tools.processes import ROOT

@@ -15,9 +15,8 @@ from raftnet.client.admin.backup import Backups
 from raftnet.errors import NoAnswerError, RefusedError
 from raftnet.storage import storearchive
 from raftnet.wire.shards import Label, ShardMap, View
-from tests.documents import blocks
-from tests.sharding.stores import WAIT_S, StoreCase, clusters_of, store_of
-from tests.support import forks
+from tests.support import blocks, forks
+from tests.support.stores import WAIT_S, StoreCase, clusters_of, store_of
 from tools.processes import LocalCluster
 
 setUpModule = forks.instead_of_starts

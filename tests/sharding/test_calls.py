@@ -12,8 +12,8 @@ from unittest import mock
 from raftnet.client import AsyncClient, Client, Outcome, RefusedError
 from raftnet.errors import ErrorCode
 from raftnet.tasks import App
-from tests.sharding.stores import WAIT_S, StoreCase, store_of
 from tests.support import forks, launch
+from tests.support.stores import WAIT_S, StoreCase, store_of
 from tests.thorough import only_thorough
 from tools.processes import wait_until
 

@@ -8,8 +8,8 @@ import unittest
 from raftnet import shards
 from raftnet.client import Client
 from tests.report.test_backlogs import fill_with_held_calls
-from tests.sharding.stores import WAIT_S, store_of
 from tests.support import forks, launch
+from tests.support.stores import WAIT_S, store_of
 from tests.web.sqs.signing import Peer
 from tools.processes import wait_until
 

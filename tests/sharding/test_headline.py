@@ -13,8 +13,8 @@ from raftnet.report.findings.kinds import NOW, SOON, WELL
 from raftnet.web.dashboard.othershards import OtherShards, with_other_shards
 from raftnet.web.observer.clusterreport import ClusterReport, Moment
 from tests.report.test_why import Play
-from tests.sharding.stores import WAIT_S, store_of
 from tests.support import forks, launch
+from tests.support.stores import WAIT_S, store_of
 
 setUpModule = forks.instead_of_starts
 

@@ -10,8 +10,8 @@ from raftnet.web.api.api import Api
 from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
 from raftnet.web.service import Service
-from tests.sharding.stores import WAIT_S, StoreCase, clusters_of
 from tests.support import forks
+from tests.support.stores import WAIT_S, StoreCase, clusters_of
 from tests.web.api.asking import lift_time_limits
 from tests.web.sqs.asking import SqsCase
 from tools.processes import wait_until

@@ -15,8 +15,8 @@ from raftnet.workers.core import batching, core, leasing, stalls
 from raftnet.workers.core.jobs import READY
 from raftnet.workers.pool.cluster import Cluster
 from raftnet.workers.pool.combined import Combined
-from tests.sharding.stores import WAIT_S, StoreCase, store_of
 from tests.support import forks
+from tests.support.stores import WAIT_S, StoreCase, store_of
 from tests.workers.pools import LIMIT_S, PoolCase
 from tools.processes import LocalCluster
 

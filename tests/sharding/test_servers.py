@@ -17,9 +17,9 @@ from raftnet.client.core.resume import Resumed
 from raftnet.errors import ErrorCode
 from raftnet.wire.greeting import Sharding
 from raftnet.wire.slots import shard_of_session
-from tests.sharding.stores import WAIT_S, StoreCase, clusters_of, store_of
 from tests.support import forks, launch
 from tests.support.secretfiles import secret_file
+from tests.support.stores import WAIT_S, StoreCase, clusters_of, store_of
 from tools.processes import HOST, LocalCluster, free_ports, wait_until
 
 HANG_S = 20.0  # a call that waits for a shard that is away fails after this time

@@ -12,8 +12,8 @@ from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
 from raftnet.web.service import Service
 from raftnet.web.sqs import deadletters
-from tests.sharding.stores import WAIT_S, store_of
 from tests.support import forks
+from tests.support.stores import WAIT_S, store_of
 from tests.web.api.asking import lift_time_limits
 from tests.web.sqs.asking import SqsCase
 

@@ -19,9 +19,9 @@ from raftnet.web.auth.callers import Callers
 from raftnet.web.http.limits import Limits
 from raftnet.web.service import Service
 from raftnet.web.shares import Shares
-from tests.sharding.stores import WAIT_S, store_of
 from tests.support import forks
 from tests.support.secretfiles import secret_file
+from tests.support.stores import WAIT_S, store_of
 from tests.web.api.asking import lift_time_limits
 from tests.web.sqs.asking import SqsCase
 

@@ -20,10 +20,10 @@ from raftnet import shards
 from raftnet.client import AsyncClient, Client
 from raftnet.client.core.clocks import clock
 from raftnet.client.core.endpoint import SECRET_VARIABLE
-from tests.sharding.stores import WAIT_S, clusters_of, store_of
 from tests.support import launch, timelimits
 from tests.support.load import LoadThread
 from tests.support.secretfiles import secret_file
+from tests.support.stores import WAIT_S, clusters_of, store_of
 from tools.processes import own_environment, wait_until
 
 TTL_S = 3  # of every lock and lease

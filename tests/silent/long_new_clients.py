@@ -7,8 +7,8 @@ from collections import defaultdict
 
 from tests.silent import ways
 from tests.silent.scene import DROPPED, FOLLOWER, FROZEN, LEADER, LIST, NAME, Row, Scene
+from tests.support import releases
 from tests.support.timelimits import at_most, only_measured
-from tests.upgrade import programs
 from tools.processes import ROOT
 
 RUNS = 7
@@ -98,7 +98,7 @@ class BesideAReleaseTest(unittest.TestCase):
 
     def setUp(self):
         self.release = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-        programs.unpack(programs.VERSION_0_3_0, self.release)
+        releases.unpack(releases.VERSION_0_3_0, self.release)
 
     def test_a_healthy_cluster_gets_no_more_connections(self):
         for row in (

@@ -15,7 +15,7 @@ from raftnet.wire.statistics import (
     decode_statistics,
     encode_statistics_reply,
 )
-from tests.client.fakenode import FakeCluster
+from tests.support.fakenode import FakeCluster
 
 
 class SilentNodes:

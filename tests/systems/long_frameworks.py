@@ -17,7 +17,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from raftnet.client import Client
-from tests.documents import blocks
+from tests.support import blocks
 from tools.processes import ROOT, LocalCluster, wait_until
 
 LIMIT_S = 120.0

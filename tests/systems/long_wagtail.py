@@ -3,8 +3,7 @@
 import subprocess
 import sys
 
-from tests.documents import blocks
-from tests.support import postgres
+from tests.support import blocks, postgres
 from tests.systems.long_frameworks import LIMIT_S, WORK, ProjectCase
 
 SESSION = "from tests.systems.wagtailsite import Session; Session().debug()"

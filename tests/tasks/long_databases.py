@@ -16,8 +16,8 @@ import psycopg
 
 from raftnet.client import Client
 from tests.jobs.long_crash import Worker
-from tests.sharding.stores import WAIT_S, clusters_of
 from tests.support import postgres
+from tests.support.stores import WAIT_S, clusters_of
 from tools.processes import wait_until
 
 LIBRARIES = ["django+psycopg", "django+psycopg2", "sqlalchemy+psycopg", "sqlalchemy+psycopg2"]

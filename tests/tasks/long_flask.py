@@ -5,7 +5,7 @@ python -m unittest tests.tasks.long_flask
 
 import unittest
 
-from tests.documents import blocks
+from tests.support import blocks
 from tests.systems.long_frameworks import WORK, ProjectCase
 
 PROJECT = """

@@ -15,7 +15,8 @@ import threading
 import unittest
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from tests.documents import blocks, left_out
+from tests.documents import left_out
+from tests.support import blocks
 from tests.systems.long_frameworks import LIMIT_S, WORK, ProjectCase
 from tools.processes import HOST, free_ports, port_is_taken, wait_until
 

@@ -19,8 +19,8 @@ import psycopg
 
 from raftnet.client import Client
 from tests.jobs.long_crash import Worker
-from tests.sharding.stores import WAIT_S, clusters_of
 from tests.support import postgres
+from tests.support.stores import WAIT_S, clusters_of
 from tools.processes import ROOT, wait_until
 
 SITE = "tests.tasks.requestsite"

@@ -6,8 +6,8 @@ python3 -m unittest tests.tasks.long_wide
 import unittest
 
 from raftnet.client import ErrorCode, JobError, RefusedError
-from tests.sharding.stores import clusters_of
 from tests.support.steadyleader import STEADY_LEADER
+from tests.support.stores import clusters_of
 from tests.tasks import workflows as tasks
 from tests.tasks.test_workflows import WAIT_S, serve
 

@@ -21,7 +21,7 @@ from raftnet.client import (
     RefusedError,
 )
 from raftnet.tasks import App, Reject, asleep, current, gather, sleep, then
-from tests.sharding.stores import clusters_of
+from tests.support.stores import clusters_of
 from tools.processes import ROOT
 
 _NUMBERS = itertools.count()

@@ -9,7 +9,7 @@ from raftnet.client import AsyncClient, MalformedError
 from raftnet.client.calls.workflows import send_event
 from raftnet.tasks import App, TaskError, receive
 from raftnet.wire.reservedkeys import JobKeys
-from tests.client.fakenode import FakeCluster
+from tests.support.fakenode import FakeCluster
 
 TOO_DEEP = "the event is nested more than 100 levels deep: flatten it"
 

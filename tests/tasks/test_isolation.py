@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from raftnet.client import RaftnetError
 from raftnet.tasks import App
-from tests.sharding.stores import clusters_of
+from tests.support.stores import clusters_of
 from tests.tasks.offline import no_connections
 
 

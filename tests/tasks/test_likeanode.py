@@ -11,7 +11,7 @@ from unittest import mock
 from raftnet import client as library
 from raftnet import tasks
 from raftnet.client import RaftnetError
-from tests.sharding.stores import clusters_of
+from tests.support.stores import clusters_of
 from tests.tasks import publiccalls
 from tests.tasks.offline import no_connections
 from tests.tasks.publiccalls import AS_ON_A_NODE, REFUSED, Scene

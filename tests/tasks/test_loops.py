@@ -7,7 +7,7 @@ import warnings
 import weakref
 
 from raftnet import App
-from tests.client.fakenode import FakeCluster
+from tests.support.fakenode import FakeCluster
 
 
 class LoopClientsTest(unittest.TestCase):

@@ -9,7 +9,7 @@ import statistics
 import tempfile
 
 from tests.support import timelimits
-from tests.upgrade.programs import LAST_RELEASE, VERSION_0_4_0, unpack
+from tests.support.releases import LAST_RELEASE, VERSION_0_4_0, unpack
 from tools import wide
 from tools.uses.pairs import ratios_of
 from tools.uses.queues import ENQUEUE_OPTIONS

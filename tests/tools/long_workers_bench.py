@@ -8,8 +8,8 @@ import tempfile
 import unittest
 
 from tests.support import timelimits
+from tests.support.releases import RELEASES, unpack
 from tests.tools.test_benchsecured import run_bench
-from tests.upgrade.programs import RELEASES, unpack
 from tools.measure.benchworkers import KINDS
 
 COMMIT = "5a991f6"

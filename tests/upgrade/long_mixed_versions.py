@@ -17,11 +17,9 @@ from pathlib import Path
 from raftnet import VERSION, shards
 from raftnet.client import Client, RefusedError
 from raftnet.server import moverprocess
-from tests.documents import blocks
 from tests.documents.terminal import Terminal
-from tests.support import forks, launch
+from tests.support import blocks, forks, launch, releases
 from tests.support.secretfiles import secret_file
-from tests.upgrade import programs
 from tools.processes import HOST, LocalCluster, free_ports, wait_until
 
 WAIT_S = 60.0
@@ -34,9 +32,9 @@ def setUpModule() -> None:
     global FOLDER
     FOLDER = tempfile.mkdtemp(prefix="raftnet-")
     unittest.addModuleCleanup(shutil.rmtree, FOLDER)
-    programs.unpack(programs.LAST_RELEASE, folder_of(OLD), "README.md")
+    releases.unpack(releases.LAST_RELEASE, folder_of(OLD), "README.md")
     shutil.copytree(folder_of(OLD), folder_of(TODAYS))
-    programs.put_todays(folder_of(TODAYS))
+    releases.put_todays(folder_of(TODAYS))
     unittest.enterModuleContext(forks.none())
 
 
@@ -51,7 +49,7 @@ class ReadmeTest(unittest.TestCase):
         typed = [each for each in found if each.heading == "Quick start"]
         typed = [each for each in typed if each.language == blocks.CONSOLE]
         self.assertTrue(typed)
-        with programs.nodes_of(folder_of(nodes)), Terminal(folder_of(client)) as terminal:
+        with releases.nodes_of(folder_of(nodes)), Terminal(folder_of(client)) as terminal:
             for block in typed:
                 terminal.read(block)
 
@@ -73,9 +71,9 @@ class SnapshotsTest(unittest.TestCase):
         state at the version that both know."""
         with LocalCluster(2, arguments=("--keep-log", "4K"), status_s=WAIT_S) as cluster:
             first, second = cluster.nodes
-            with programs.nodes_of(folder_of(OLD)):
+            with releases.nodes_of(folder_of(OLD)):
                 second.start()
-            with programs.nodes_of(folder_of(leader)):
+            with releases.nodes_of(folder_of(leader)):
                 cluster.start()
             with Client(cluster.addresses) as client:
                 if cluster.leader() is second:
@@ -85,7 +83,7 @@ class SnapshotsTest(unittest.TestCase):
                 index = client.snapshot().index
                 address = f"{HOST}:{free_ports(1)[0]}"
                 node = cluster.add(address, [address, "--join", first.address])
-                with programs.nodes_of(folder_of(newcomer)):
+                with releases.nodes_of(folder_of(newcomer)):
                     node.start()
                 wait_until(
                     lambda: [m.voter for m in client.members()] == [True] * 3,
@@ -110,7 +108,7 @@ class SendRoleTest(unittest.TestCase):
             LocalCluster(len(node_programs), status_s=WAIT_S, secret=secret_file())
         )
         for node, program in zip(cluster.nodes, node_programs, strict=True):
-            with programs.nodes_of(folder_of(program)):
+            with releases.nodes_of(folder_of(program)):
                 node.start()
         return cluster.start(WAIT_S)
 
@@ -143,7 +141,7 @@ class ReplacedFilesTest(unittest.TestCase):
 
     def test_a_pool_starts_todays_workers(self):
         root = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-        programs.unpack(programs.LAST_RELEASE, root)
+        releases.unpack(releases.LAST_RELEASE, root)
         Path(root, "jobs.py").write_text("import raftnet\ndef run(_): return raftnet.VERSION\n")
         cluster = self.enterContext(LocalCluster(1, status_s=WAIT_S)).start()
         queue = self.enterContext(Client(cluster.addresses, WAIT_S)).queue("jobs")
@@ -153,7 +151,7 @@ class ReplacedFilesTest(unittest.TestCase):
         self.addCleanup(pool.kill)
         wait_until(lambda: queue.describe().waiting, 2 * WAIT_S, "the pool waits for a job")
 
-        programs.put_todays(root)
+        releases.put_todays(root)
         self.assertNotEqual(queue.submit("first").result(WAIT_S), VERSION)
         self.assertEqual(queue.submit("second").result(WAIT_S), VERSION)
 

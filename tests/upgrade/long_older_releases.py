@@ -12,8 +12,7 @@ from pathlib import Path
 
 from raftnet.client import Client
 from raftnet.wire.operations import SERVED_SINCE
-from tests.support import forks, launch
-from tests.upgrade import programs
+from tests.support import forks, launch, releases
 from tools.processes import LocalCluster, wait_until
 
 WAIT_S = 120.0
@@ -24,11 +23,11 @@ JOBS = [f"job {number}" for number in range(50)]
 class OlderCase(unittest.TestCase):
     def setUp(self):
         self.old = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-        programs.unpack(self.release, self.old)
+        releases.unpack(self.release, self.old)
         self.enterContext(forks.none())
 
 
-@programs.for_each([programs.RELEASES[0], programs.VERSION_5])  # the first and last 0.1.0
+@releases.for_each([releases.RELEASES[0], releases.VERSION_5])  # the first and last 0.1.0
 class ChangelogTest(OlderCase):
     def type_old(self, *words):
         done = launch.mqclient(self.cluster.addresses, *words, root=self.old)
@@ -37,7 +36,7 @@ class ChangelogTest(OlderCase):
 
     def test_all_data_is_kept_although_one_node_stays_old(self):
         self.cluster = cluster = self.enterContext(LocalCluster(3, status_s=WAIT_S))
-        with programs.nodes_of(self.old):
+        with releases.nodes_of(self.old):
             cluster.start(WAIT_S)
         ids = self.type_old("enqueue", "-q", "jobs", *JOBS).split()
         receipt = self.type_old("dequeue", "-q", "jobs", "--lease", "3600").split()[0]
@@ -46,7 +45,7 @@ class ChangelogTest(OlderCase):
         cluster.stop()
 
         *upgraded, forgotten = cluster.nodes
-        with programs.nodes_of(self.old):
+        with releases.nodes_of(self.old):
             forgotten.start()
         for node in upgraded:
             node.start()
@@ -80,16 +79,16 @@ class ChangelogTest(OlderCase):
 
 
 class OldNodesTest(OlderCase):
-    release = programs.VERSION_3
+    release = releases.VERSION_3
 
     def test_todays_client_says_to_upgrade_them(self):
-        with programs.nodes_of(self.old), LocalCluster(1, status_s=WAIT_S) as cluster:
+        with releases.nodes_of(self.old), LocalCluster(1, status_s=WAIT_S) as cluster:
             done = launch.mqclient(cluster.start(WAIT_S).addresses, "inspect", "--state", "all")
         self.assertEqual(done.returncode, 1)
         self.assertRegex(done.stderr, r"\A.*upgrade raftnet on all nodes.*\n\Z")
 
 
-@programs.for_each([programs.VERSION_0_2_0, programs.LAST_RELEASE])
+@releases.for_each([releases.VERSION_0_2_0, releases.LAST_RELEASE])
 class OldPoolTest(OlderCase):
     """An old pool cannot start today's workers, because their module has another name."""
 
@@ -117,7 +116,7 @@ class OldPoolTest(OlderCase):
         old_pool = self.start_pool(cluster, log)
         wait_until(lambda: queue.describe().waiting, WAIT_S, "the pool waits for a job")
 
-        programs.put_todays(self.old)
+        releases.put_todays(self.old)
         queue.enqueue_batch(["by the old worker", "after the restart"])
         wait_until(lambda: "cannot restart a worker" in log.read_text(), WAIT_S, "the pool warns")
         old_pool.terminate()

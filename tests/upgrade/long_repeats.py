@@ -16,9 +16,8 @@ from typing import NamedTuple
 from raftnet.client import Client
 from raftnet.web.api.routes import IDEMPOTENCY_KEY
 from raftnet.web.api.table import ROUTES
-from tests.support import launch
+from tests.support import launch, releases
 from tests.support.steadyleader import STEADY_LEADER
-from tests.upgrade import programs
 from tools.processes import LocalCluster
 
 SEED = 1
@@ -161,7 +160,7 @@ class RepeatsTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         folder = cls.enterClassContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-        programs.unpack(programs.LAST_RELEASE, folder)
+        releases.unpack(releases.LAST_RELEASE, folder)
         cluster = cls.enterClassContext(LocalCluster(1, arguments=STEADY_LEADER)).start()
         cls.client = cls.enterClassContext(Client(cluster.addresses, launch.WAIT_S))
         cls.new, cls.other, cls.old = [

@@ -23,9 +23,8 @@ from pathlib import Path
 from raftnet import VERSION
 from raftnet.client import Client, RefusedError
 from raftnet.wire.operations import STATE_VERSION
-from tests.support import forks, launch
+from tests.support import forks, launch, releases
 from tests.support.load import LoadThread
-from tests.upgrade import programs
 from tools.processes import ROOT, LocalCluster, wait_until
 
 WAIT_S = 120.0
@@ -61,14 +60,14 @@ class RollingUpgradeTest(unittest.TestCase):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
         self.old = str(self.folder / "old")
         self.new = str(self.folder / "new")
-        programs.unpack(programs.LAST_RELEASE, self.old)
+        releases.unpack(releases.LAST_RELEASE, self.old)
         shutil.copytree(self.old, self.new)
-        programs.put_todays(self.new)
+        releases.put_todays(self.new)
         shutil.copy(Path(ROOT, "tests/upgrade/rollingshop.py"), self.folder)
 
         self.enterContext(forks.none())
         self.cluster = self.enterContext(LocalCluster(3, status_s=WAIT_S))
-        with programs.nodes_of(self.old):
+        with releases.nodes_of(self.old):
             self.cluster.start(WAIT_S)
         self.client = self.enterContext(Client(self.cluster.addresses, WAIT_S))
         self.processes = {}
@@ -120,7 +119,7 @@ class RollingUpgradeTest(unittest.TestCase):
         node.signal(signal.SIGTERM)
         self.assertEqual(node.wait(WAIT_S), 0, node.last_line())
         self.wait_for_progress()
-        with programs.nodes_of(self.new):
+        with releases.nodes_of(self.new):
             node.start()
         self.wait_for(
             lambda: launch.mqclient([], "ready", node.address).returncode == 0, "the node is ready"

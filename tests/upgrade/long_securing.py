@@ -12,11 +12,11 @@ from pathlib import Path
 from raftnet.client import Client
 from raftnet.localcluster.rollingrestart import is_caught_up
 from tests.security.usercase import LOG_ALL, WAIT_S, UserCase
+from tests.support import releases
 from tests.support.load import LoadThread
-from tests.upgrade import programs
 from tools.processes import HOST, LocalCluster, wait_until
 
-RELEASE = programs.LAST_RELEASE
+RELEASE = releases.LAST_RELEASE
 QUEUE, OLD_QUEUE = "shop.jobs", "old"
 ROUND_1 = "the first round of restarts is not finished"
 ROUND_2 = "restart the listed nodes one at a time"
@@ -63,9 +63,9 @@ class SecuringTest(UserCase):
         super().setUp()
         top = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
         old, self.installed = top / "old", str(top / "installed")
-        programs.unpack(RELEASE, str(old))
-        programs.unpack(RELEASE, self.installed)
-        self.enterContext(programs.nodes_of(self.installed))
+        releases.unpack(RELEASE, str(old))
+        releases.unpack(RELEASE, self.installed)
+        self.enterContext(releases.nodes_of(self.installed))
         self.cluster = self.enterContext(
             LocalCluster(3, data=str(self.folder / "nodes"), arguments=LOG_ALL, status_s=WAIT_S)
         )
@@ -131,7 +131,7 @@ class SecuringTest(UserCase):
 
     def turn_on(self, secret):
         """Upgrade and secure the nodes, and return the URLs by the names of their tokens."""
-        programs.put_todays(self.installed)
+        releases.put_todays(self.installed)
         for number, _ in enumerate(self.restarts(secret, insecure=True, leader_first=True), 1):
             self.old_ids.append(int(self.type(self.old_enqueue)))
             if number < len(self.cluster.nodes):

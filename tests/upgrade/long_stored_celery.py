@@ -2,7 +2,7 @@
 
 import unittest
 
-from tests.upgrade.programs import for_each
+from tests.support.releases import for_each
 from tests.upgrade.storing_version6 import CELERY_STEPS, CHORD_SIZE, call
 from tests.upgrade.test_stored_version4 import Version4Case
 from tests.upgrade.test_stored_version6 import STORED

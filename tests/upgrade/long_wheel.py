@@ -16,9 +16,8 @@ from unittest import mock
 
 from raftnet import VERSION
 from tests.architecture.test_documents import faults, read
-from tests.documents import blocks
+from tests.support import blocks, releases
 from tests.systems.long_installed import make_environment, pip
-from tests.upgrade import programs
 from tools.processes import ROOT, LocalCluster, NodeProcess
 
 LIMIT_S = 300.0
@@ -88,7 +87,7 @@ class WheelTest(unittest.TestCase):
     def test_the_manuals_command_replaces_the_newest_release(self):
         release, prefix = str(self.folder / "release"), str(self.folder / "installed")
         self.enterContext(mock.patch.dict(os.environ, PIP_COMPILE="0"))
-        programs.unpack(programs.LAST_RELEASE, release, ".ci", "pyproject.toml", "*.md")
+        releases.unpack(releases.LAST_RELEASE, release, ".ci", "pyproject.toml", "*.md")
         self.call(*BUILD, "--wheel", release)
         pip(make_environment(f"{prefix}-old"), "install", *glob.glob(f"{release}/dist/*.whl"))
         os.symlink(f"{prefix}-old", prefix)

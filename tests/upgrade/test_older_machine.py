@@ -12,8 +12,8 @@ from raftnet.machine.snapshot.state import encode_state
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands
 from tests.machine.histories import LIMITS, HistoryCase
+from tests.support import releases
 from tests.thorough import runs
-from tests.upgrade import programs
 
 ENTRIES = 250
 # What the older program does: limits and entries come as JSON, a line each history.
@@ -38,7 +38,7 @@ for line in sys.stdin:
 """
 
 
-@programs.for_each(programs.ONE_OF_EACH_STATE_VERSION)
+@releases.for_each(releases.ONE_OF_EACH_STATE_VERSION)
 class OlderMachineTest(HistoryCase):
     def apply(self, *bodies: bytes, at: int | None = None) -> Applied:
         """Noted, with the digest of today's program."""
@@ -67,7 +67,7 @@ class OlderMachineTest(HistoryCase):
             asked.append(json.dumps([LIMITS, wire, version, self.payloads]))
             expected.append([self.digests, crc32(b"".join(encode_state(self.machine)))])
         with tempfile.TemporaryDirectory() as folder:
-            programs.unpack(self.release, folder)
+            releases.unpack(self.release, folder)
             done = subprocess.run(
                 [sys.executable, "-P", "-c", OLDER, folder, self.release.state],
                 input="\n".join(asked),

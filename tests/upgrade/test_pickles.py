@@ -8,7 +8,7 @@ import unittest
 
 from raftnet import client, tasks
 from raftnet.tasks.workflows.runstate import TimedOut
-from tests.upgrade import programs
+from tests.support import releases
 from tools.processes import ROOT
 
 VALUES = """[client.Message(1, b"a"), client.LeasedMessage(2, b"b", 3, 1), client.QueueSize(4, 5),
@@ -34,11 +34,11 @@ pickle.dump(pickle.load(sys.stdin.buffer), sys.stdout.buffer)
 """
 
 
-@programs.for_each(programs.RELEASES)
+@releases.for_each(releases.RELEASES)
 class PicklesTest(unittest.TestCase):
     def test_results(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
-        programs.unpack(self.release, folder)
+        releases.unpack(self.release, folder)
         loaded = pickle.loads(subprocess.check_output([sys.executable, "-P", "-c", DUMP, folder]))
         expected = eval(VALUES, {"client": client})
         self.assertEqual(loaded, expected)
@@ -48,7 +48,7 @@ class PicklesTest(unittest.TestCase):
 class PoolsTest(unittest.TestCase):
     def test_a_result_of_app_workers_loads_in_a_new_process(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
-        programs.unpack(programs.VERSION_0_4_0, folder)
+        releases.unpack(releases.VERSION_0_4_0, folder)
         pickled = subprocess.check_output([sys.executable, "-P", "-c", DUMP_POOL, folder])
         shown = subprocess.check_output([sys.executable, "-c", LOAD_POOL], input=pickled, cwd=ROOT)
         self.assertEqual(shown.split(), [b"host:1", b"0.0"])
@@ -57,7 +57,7 @@ class PoolsTest(unittest.TestCase):
 class TaskExceptionsTest(unittest.TestCase):
     def test_they_travel_between_0_2_0_and_today_in_both_directions(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
-        programs.unpack(programs.VERSION_0_2_0, folder)
+        releases.unpack(releases.VERSION_0_2_0, folder)
         errors = [tasks.TaskError("a"), tasks.ChildError("b"), TimedOut("c")]
         echoed = subprocess.check_output(
             [sys.executable, "-P", "-c", ECHO, folder], input=pickle.dumps(errors)

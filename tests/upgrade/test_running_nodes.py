@@ -15,9 +15,8 @@ from raftnet.client import Client, LeasedMessage
 from raftnet.localcluster.rollingrestart import is_caught_up
 from raftnet.wire.operations import STATE_VERSION
 from tests.crash.history import History, violations
-from tests.support import forks, launch
+from tests.support import forks, launch, releases
 from tests.thorough import only_thorough
-from tests.upgrade import programs
 from tools.processes import LocalCluster, NodeProcess, wait_until
 
 setUpModule = forks.instead_of_starts
@@ -41,10 +40,10 @@ class RunningNodesTest(unittest.TestCase):
         self.cluster = LocalCluster(3, arguments=("--keep-log", "4K"), status_s=WAIT_S)
         self.addCleanup(self.cluster.close)
         self.folder = os.path.join(self.cluster.directory, "program")
-        programs.unpack(programs.LAST_RELEASE, self.folder)
+        releases.unpack(releases.LAST_RELEASE, self.folder)
         old_client = os.path.join(self.cluster.directory, "client")  # its files are not replaced
-        programs.unpack(programs.LAST_RELEASE, old_client)
-        self.enterContext(programs.nodes_of(self.folder))
+        releases.unpack(releases.LAST_RELEASE, old_client)
+        self.enterContext(releases.nodes_of(self.folder))
         with forks.none():
             self.cluster.nodes[0].start().wait_ready()  # the others need not compile it again
             self.cluster.start()
@@ -151,7 +150,7 @@ class RunningNodesTest(unittest.TestCase):
         self.use(self.ask_new)
         self.client.queue("held").enqueue_batch(["1", "2", "3", "4"])
         before = self.lease(BEFORE)
-        programs.put_todays(self.folder)
+        releases.put_todays(self.folder)
         self.work()
         self.make_snapshots()
         leader = self.cluster.leader()
@@ -168,7 +167,7 @@ class RunningNodesTest(unittest.TestCase):
             "the state gets today's version",
         )
         after = self.lease(AFTER)
-        programs.put_todays(self.folder)
+        releases.put_todays(self.folder)
         self.make_snapshots()
         self.restart(first)  # out of that snapshot
         self.ask_new("transfer", first.address)

@@ -10,8 +10,8 @@ import unittest
 from raftnet.raft.entry import Entry
 from tests.machine.clients import test_random_sessions as sessions
 from tests.machine.histories import LIMITS, HistoryCase
+from tests.support import releases
 from tests.thorough import runs
-from tests.upgrade import programs
 
 # Histories as JSON on stdin, each with its limits; the digests after each entry come back.
 OLD_MACHINE = """
@@ -33,7 +33,7 @@ json.dump(found, sys.stdout)
 """
 
 
-@programs.for_each(programs.ONE_OF_EACH_STATE_VERSION)
+@releases.for_each(releases.ONE_OF_EACH_STATE_VERSION)
 class SameRepliesTest(unittest.TestCase):
     def setUp(self):
         self.histories: list[tuple[dict, dict, list[str]]] = []
@@ -60,7 +60,7 @@ class SameRepliesTest(unittest.TestCase):
 
     def test_random_histories(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
-        programs.unpack(self.release, folder)
+        releases.unpack(self.release, folder)
         version = self.release.state_version
         for seed in range(runs(2, 16, longest=40)):
             work = HistoryCase()

@@ -28,8 +28,8 @@ from raftnet.wire import commands, requests
 from raftnet.wire.operations import OPERATION_SINCE, SERVED_SINCE, STATE_VERSION
 from raftnet.wire.queuecommands import Expired, Setting
 from tests.support import forks
+from tests.support.releases import RELEASES, for_each
 from tests.thorough import runs
-from tests.upgrade.programs import RELEASES, for_each
 from tests.upgrade.storing import ADDRESSES, SESSION, ask, listing, messages, plot_lines
 from tools.processes import LocalCluster, wait_until
 

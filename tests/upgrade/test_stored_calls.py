@@ -7,8 +7,8 @@ from raftnet.config import Config
 from raftnet.machine.snapshot.state import encode_state
 from raftnet.node.snapshots.rebuild import rebuild
 from tests.support import forks
+from tests.support.releases import VERSION_0_2_0
 from tests.upgrade import storing_version4 as version4
-from tests.upgrade.programs import VERSION_0_2_0
 from tests.upgrade.storedcalls import CHAPTER_LENGTH, NOTES
 from tests.upgrade.storing_calls import (
     APP,

@@ -17,9 +17,9 @@ from raftnet.storage.pagefiles import PageFiles
 from raftnet.wire import commands, requests
 from raftnet.wire.operations import ROWS, Operation
 from tests.support import forks
+from tests.support.releases import VERSION_4
 from tests.thorough import runs
 from tests.upgrade import storing_version4 as stored
-from tests.upgrade.programs import VERSION_4
 from tests.upgrade.storing_version4 import BACKLOG, MOVED, MOVING, STAYING, TICKS
 from tests.upgrade.test_stored import HEAL_S, StoredCase
 from tools.processes import wait_until

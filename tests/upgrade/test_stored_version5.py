@@ -11,8 +11,8 @@ from raftnet.machine.snapshot.state import encode_state
 from raftnet.node.snapshots.rebuild import rebuild
 from raftnet.storage.snapshot import SnapshotFile
 from tests.support import forks
+from tests.support.releases import VERSION_5
 from tests.upgrade import storing_version4 as version4
-from tests.upgrade.programs import VERSION_5
 from tests.upgrade.storedtasks import NOTES, REPAIRED
 from tests.upgrade.storing_version5 import work
 from tests.upgrade.test_stored_version4 import Version4Case

@@ -9,8 +9,8 @@ from raftnet.node.snapshots.rebuild import rebuild
 from raftnet.raft.entry import EntryKind, encode_entry
 from raftnet.wire import commands
 from tests.support import forks
+from tests.support.releases import VERSION_0_3_0, VERSION_0_4_0, for_each
 from tests.upgrade import storing_version4 as version4
-from tests.upgrade.programs import VERSION_0_3_0, VERSION_0_4_0, for_each
 from tests.upgrade.storing_version5 import work
 from tests.upgrade.storing_version6 import (
     APP,

@@ -17,13 +17,12 @@ import uuid
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.support import launch
+from tests.support import launch, releases
 from tests.support.timelimits import at_most
-from tests.upgrade import programs
 from tools.measure.wrk import run_wrk
 from tools.processes import LocalCluster
 
-RELEASE = next(each for each in programs.RELEASES if each.commit.startswith("9d3394c"))
+RELEASE = next(each for each in releases.RELEASES if each.commit.startswith("9d3394c"))
 SCRIPT = str(Path(__file__).with_name("costloads.lua"))
 WAIT_S = 120.0  # only a guard against hanging
 # The highest ratio of CPU times, by load and number of clients.
@@ -118,7 +117,7 @@ def main():
     if not LIMITS.keys() >= set(loads):
         parser.error(f"--loads: choose from {', '.join(LIMITS)}")
     with tempfile.TemporaryDirectory(prefix="raftnet-") as release:
-        programs.unpack(RELEASE, release)
+        releases.unpack(RELEASE, release)
         for load in loads:
             counts = map(int, options.clients.split(",")) if options.clients else LIMITS[load]
             for clients in counts:

@@ -29,8 +29,8 @@ from raftnet.wire import commands, queuecommands
 from raftnet.wire.address import parse_address
 from raftnet.wire.operations import Operation
 from raftnet.wire.requests import REQUEST_HEAD_BYTES
-from tests.sharding.stores import WAIT_S, store_of
 from tests.support import launch
+from tests.support.stores import WAIT_S, store_of
 
 SETTINGS = {
     "plain": {},

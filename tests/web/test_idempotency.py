@@ -21,9 +21,9 @@ from raftnet.wire import requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.operations import Operation
 from raftnet.wire.statistics import LIMITS, Statistics, Table, encode_statistics_reply
-from tests.client import fakenode
-from tests.client.fakenode import Refuse
 from tests.client.test_async_client import AsyncCase
+from tests.support import fakenode
+from tests.support.fakenode import Refuse
 from tests.thorough import runs
 
 _OPERATION_AT = requests.REQUEST_HEAD_BYTES + 4

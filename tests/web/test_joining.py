@@ -18,7 +18,7 @@ from raftnet.web.joining.commands import Destination, NewMessage, Source
 from raftnet.web.joining.joiner import Joiner
 from raftnet.web.sqs.call import Call
 from raftnet.wire.auth import ROOT_GRANT
-from tests.client.fakenode import DROP_AFTER, FakeCluster, Refuse
+from tests.support.fakenode import DROP_AFTER, FakeCluster, Refuse
 from tests.web.api.asking import LIMIT_S
 from tests.web.sqs.messaging import FIFO, MessageCase
 

@@ -19,8 +19,8 @@ from raftnet.wire.statistics import (
     decode_statistics,
     encode_statistics_reply,
 )
-from tests.client.fakenode import SILENT_AFTER, FakeNode
 from tests.report.test_why import Play
+from tests.support.fakenode import SILENT_AFTER, FakeNode
 from tests.support.systems import HAS_PROC
 from tests.web.api.asking import ApiCase
 

@@ -18,7 +18,7 @@ from raftnet.web.observer import asking, contact, scans
 from raftnet.web.service import Service
 from raftnet.wire.auth import ROOT_GRANT
 from raftnet.wire.frames import Kind
-from tests.client.fakenode import SILENT_AFTER
+from tests.support.fakenode import SILENT_AFTER
 from tests.support.silentnodes import SilentNodes
 from tests.web.api.asking import LIMIT_S, ApiCase
 

@@ -13,10 +13,10 @@ from raftnet import shards
 from raftnet.client import Client, ErrorCode, RefusedError
 from raftnet.workers.core import polling
 from raftnet.workers.pool import cluster as connection
-from tests.sharding.stores import clusters_of, store_of
 from tests.support import timelimits
 from tests.support.secretfiles import secret_file
 from tests.support.steadyleader import STEADY_LEADER
+from tests.support.stores import clusters_of, store_of
 from tests.thorough import runs
 from tests.workers import runaways
 from tests.workers.pools import LIMIT_S

@@ -12,7 +12,7 @@ from raftnet.client import Client, ErrorCode, MalformedError
 from raftnet.security.secret import read_secret
 from raftnet.workers.core import stopping
 from tests.client import faketls
-from tests.client.fakenode import FakeCluster, Refuse
+from tests.support.fakenode import FakeCluster, Refuse
 from tests.support.secretfiles import secret_file
 from tests.workers import apps
 from tests.workers.pools import PoolCase

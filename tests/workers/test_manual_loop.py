@@ -6,8 +6,8 @@ import sys
 import unittest
 
 from raftnet.client import Client
-from tests.client.fakenode import FakeCluster
-from tests.documents import blocks
+from tests.support import blocks
+from tests.support.fakenode import FakeCluster
 from tools.processes import ROOT
 
 

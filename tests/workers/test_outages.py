@@ -11,8 +11,8 @@ from raftnet.tasks import App, step, then
 from raftnet.tasks.steps import running
 from raftnet.workers.attempts import Cause
 from raftnet.workers.job import outages
-from tests.client.fakenode import SILENT_AFTER, SILENT_BEFORE
-from tests.sharding.stores import WAIT_S, store_of
+from tests.support.fakenode import SILENT_AFTER, SILENT_BEFORE
+from tests.support.stores import WAIT_S, store_of
 from tests.workers.pools import PoolCase
 
 

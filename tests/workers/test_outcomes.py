@@ -16,7 +16,7 @@ from raftnet.client import ErrorCode, MalformedError, RefusedError
 from raftnet.client.calls import leases
 from raftnet.workers.pool import log
 from raftnet.workers.pool.cluster import Cluster
-from tests.client.fakenode import SILENT_AFTER, SILENT_BEFORE, Refuse
+from tests.support.fakenode import SILENT_AFTER, SILENT_BEFORE, Refuse
 from tests.workers import jobs
 from tests.workers.pools import LIMIT_S, PoolCase
 

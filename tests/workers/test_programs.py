@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from raftnet.client import Client
-from tests.client.fakenode import FakeCluster
-from tests.documents import blocks
+from tests.support import blocks
+from tests.support.fakenode import FakeCluster
 from tests.thorough import only_thorough
 from tools.processes import ROOT, LocalCluster, wait_until
 

@@ -8,13 +8,7 @@ from raftnet.client import ErrorCode
 from raftnet.client.values.results import JobResult
 from raftnet.wire.frames import Kind
 from raftnet.wire.queueresults import Outcome
-from tests.client.fakenode import (
-    DROP_AFTER,
-    DROP_BEFORE,
-    SILENT_AFTER,
-    SILENT_BEFORE,
-    Refuse,
-)
+from tests.support.fakenode import DROP_AFTER, DROP_BEFORE, SILENT_AFTER, SILENT_BEFORE, Refuse
 from tests.workers.brokers import BrokerCase
 from tests.workers.pools import LIMIT_S
 

@@ -9,7 +9,7 @@ from raftnet.client.calls import leases
 from raftnet.client.values.results import JobResult
 from raftnet.wire.queueresults import Outcome
 from raftnet.workers.pool.cluster import Cluster
-from tests.client.fakenode import SILENT_AFTER, SILENT_BEFORE, Refuse
+from tests.support.fakenode import SILENT_AFTER, SILENT_BEFORE, Refuse
 from tests.thorough import only_thorough
 from tests.workers.brokers import BrokerCase
 from tests.workers.pools import LIMIT_S, PoolCase

@@ -14,8 +14,8 @@ from raftnet.errors import ErrorCode
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.operations import Operation
-from tests.client import fakenode
-from tests.client.fakenode import SILENT_AFTER, Refuse
+from tests.support import fakenode
+from tests.support.fakenode import SILENT_AFTER, Refuse
 from tests.workers.pools import LIMIT_S, PoolCase
 
 COUNT = 4

@@ -10,8 +10,8 @@ from raftnet.client import Client
 from raftnet.localcluster.processes import wait_until
 from raftnet.security.generating import create_secret
 from tests.cli.exports import randomstates
-from tests.sharding.stores import WAIT_S, clusters_of, store_of
 from tests.support import launch
+from tests.support.stores import WAIT_S, clusters_of, store_of
 
 BULK = 3_000
 

@@ -25,11 +25,11 @@ from raftnet.wire.statistics import (
     encode_statistics_reply,
 )
 from tests.cli import test_commandline
-from tests.client.fakenode import FakeCluster
 from tests.machine.driver import A
 from tests.machine.operations.test_leases import QueueCase
 from tests.machine.snapshot.test_state import copy_of
 from tests.report.test_why import Play
+from tests.support.fakenode import FakeCluster
 from tests.support.replicas import Nodes
 
 MINUTE, HOUR, DAY = 60_000, 3_600_000, 86_400_000

@@ -15,10 +15,10 @@ import tempfile
 from concurrent.futures import ProcessPoolExecutor
 
 from raftnet.client import Client
-from tests.sharding.stores import clusters_of
+from tests.support import releases
 from tests.support.secretfiles import secret_file
+from tests.support.stores import clusters_of
 from tests.tasks.combined import plans, world
-from tests.upgrade import programs
 from tools.processes import ROOT
 
 
@@ -60,7 +60,7 @@ def _check_options_of_django():
 
 def _unpack_release(folder):
     """Put the newest release into the folder, with today's tests for its pools to load."""
-    programs.unpack(programs.LAST_RELEASE, folder)
+    releases.unpack(releases.LAST_RELEASE, folder)
     os.symlink(os.path.join(ROOT, "tests"), os.path.join(folder, "tests"))
     return folder
 

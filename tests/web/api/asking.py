@@ -13,7 +13,7 @@ from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
 from raftnet.web.http.messages import Problem, Request, Response
 from raftnet.web.service import Service
-from tests.client.fakenode import FakeCluster
+from tests.support.fakenode import FakeCluster
 
 LIMIT_S = 30.0
 

@@ -6,7 +6,7 @@ from unittest import mock
 
 from raftnet.web.api import delivery
 from raftnet.web.api.delivery import Acks
-from tests.client import fakenode
+from tests.support import fakenode
 from tests.web.api.asking import LIMIT_S, ApiCase
 
 

@@ -13,7 +13,7 @@ from raftnet.errors import ErrorCode, NoAnswerError
 from raftnet.web.api import answers, delivery, enqueueing
 from raftnet.web.http.messages import Problem, json_line
 from raftnet.wire import requests
-from tests.client.fakenode import SILENT_AFTER, Refuse
+from tests.support.fakenode import SILENT_AFTER, Refuse
 from tests.web.api.asking import LIMIT_S, ApiCase
 
 JSON = "application/json"

@@ -7,7 +7,7 @@ import unittest
 
 from raftnet import shards
 from raftnet.localcluster.shards import form_store
-from tests.sharding.stores import clusters_of
+from tests.support.stores import clusters_of
 from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.whole import Whole
 

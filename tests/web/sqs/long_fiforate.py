@@ -17,13 +17,12 @@ from unittest import mock
 
 from raftnet.localcluster import processes
 from tests.membership import patient_node
-from tests.support import launch
+from tests.support import launch, releases
 from tests.support.timelimits import at_least
-from tests.upgrade import programs
 from tests.web.sqs.serving import SDK_ENVIRONMENT
 from tools.processes import ROOT, LocalCluster
 
-RELEASE = next(each for each in programs.RELEASES if each.commit == "962a945")
+RELEASE = next(each for each in releases.RELEASES if each.commit == "962a945")
 ROUNDS, MESSAGES, BATCH = 7, 1_000, 10
 RATIO_MIN = 5
 WAIT_S = 120.0  # only a guard against hanging
@@ -69,7 +68,7 @@ def main():
     boto3 = importlib.import_module("boto3")
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="raftnet-"))
-        programs.unpack(RELEASE, folder)
+        releases.unpack(RELEASE, folder)
         clients = {}
         for name, root, nodes in (
             (
@@ -77,7 +76,7 @@ def main():
                 ROOT,
                 mock.patch.object(processes, "NODE_PROGRAM", patient_node.__file__),
             ),
-            (RELEASE.commit, folder, programs.nodes_of(folder)),
+            (RELEASE.commit, folder, releases.nodes_of(folder)),
         ):
             with nodes:
                 cluster = stack.enter_context(LocalCluster(3, status_s=WAIT_S)).start(WAIT_S)

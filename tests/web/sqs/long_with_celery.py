@@ -16,7 +16,7 @@ from pathlib import Path
 from unittest import mock
 
 from raftnet.client import Client
-from tests.documents import blocks
+from tests.support import blocks
 from tests.web.sqs.serving import Served
 from tools.processes import ROOT, die_with_parent, own_environment, wait_until
 

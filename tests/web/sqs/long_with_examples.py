@@ -11,9 +11,9 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
-from tests.documents import blocks
-from tests.documents.blocks import Step
 from tests.documents.terminal import Terminal
+from tests.support import blocks
+from tests.support.blocks import Step
 from tests.web.sqs.serving import SDK_ENVIRONMENT
 
 PAGE = "raftnet/docs/switching/sqs.md"

@@ -8,7 +8,7 @@ from raftnet.client.aio import cancelled
 from raftnet.client.core.clocks import clock
 from raftnet.errors import ErrorCode
 from raftnet.web.sqs import receiving, repeats
-from tests.client.fakenode import Refuse
+from tests.support.fakenode import Refuse
 from tests.web.sqs.asking import Refusal, url_of
 from tests.web.sqs.messaging import FIFO, MessageCase
 

@@ -10,7 +10,7 @@ from raftnet.cli import arguments
 from raftnet.input.messageuuids import id_in_uuid
 from raftnet.web.http.limits import KIB, MIB
 from raftnet.wire.reservedkeys import SQS_QUEUE
-from tests.client import fakenode
+from tests.support import fakenode
 from tests.web.sqs.messaging import FIFO, MessageCase, binary, summary, text
 
 INVALID = "InvalidParameterValue"

@@ -5,8 +5,8 @@
 
 from raftnet import shards
 from raftnet.localcluster.shards import form_store
-from tests.sharding.stores import clusters_of
 from tests.support.steadyleader import STEADY_LEADER
+from tests.support.stores import clusters_of
 from tests.web.page.browser import Browser
 from tests.web.page.tables.cases import TableCase
 from tests.web.page.tables.node_actions import followers
