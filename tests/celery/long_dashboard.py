@@ -13,9 +13,9 @@ from celery import chord, exceptions, states
 from tests.celery.project import LIMIT_S, Project, url_of, wait_until_empty
 from tests.celery.rejecting import reject_once
 from tests.celery.shop import add, collect, late_note, note, note_and_retry
-from tests.web.page.browser import MISSING, PROGRAM, Browser
-from tests.web.page.failures import ids_in
-from tests.web.page.whole import Whole
+from tests.web.dashboard.browser import MISSING, PROGRAM, Browser
+from tests.web.dashboard.failures import ids_in
+from tests.web.dashboard.whole import Whole
 from tools.processes import wait_until
 
 HOUR_S = 3_600

@@ -23,11 +23,11 @@ from tests.celery import billing
 from tests.celery.project import LIMIT_S, Project, kill, secured_cluster, url_of
 from tests.celery.shop import add, late_note, note, third_time_lucky
 from tests.cli.quotedadvice import commands_in
-from tests.oncall.cases import BrowserShopCase
 from tests.support import launch, releases, timelimits
 from tests.support.stores import form_store
-from tests.web.page.browser import MISSING, PROGRAM, Browser
-from tests.web.page.whole import Whole
+from tests.web.dashboard.browser import MISSING, PROGRAM, Browser
+from tests.web.dashboard.whole import Whole
+from tests.workers.activity.cases import BrowserShopCase
 from tools.processes import LocalCluster, wait_until
 
 FAILURES = 100

@@ -30,7 +30,7 @@ from tests.documents.shell import LIMIT_S, Shell
 from tests.documents.terminal import DEFAULTS, DocumentError
 from tests.support import blocks
 from tests.systems.long_installed import free_row_of_ports, pip
-from tests.web.page.browser import Browser
+from tests.web.dashboard.browser import Browser
 from tools.processes import HOST, ROOT, wait_until
 
 PAGE = "raftnet/docs/tutorial.md"

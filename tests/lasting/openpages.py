@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from tests.lasting.measures import cpu_seconds
 from tests.support import timelimits
-from tests.web.page.whole import Whole
+from tests.web.dashboard.whole import Whole
 
 PAGES = 20
 CORE_PERCENT_MAX = 2.0

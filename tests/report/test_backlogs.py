@@ -21,7 +21,7 @@ from raftnet.wire.statistics import (
     encode_statistics_reply,
 )
 from tests.report.test_why import Play
-from tests.web.page.whole import Whole
+from tests.web.dashboard.whole import Whole
 from tools.processes import ROOT, own_environment, wait_until
 
 MINUTE_MS = 60_000

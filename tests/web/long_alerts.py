@@ -10,7 +10,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from tests.web.page.whole import Whole
+from tests.web.dashboard.whole import Whole
 from tools.processes import ROOT, wait_until
 
 FOLDER = Path(ROOT, "raftnet/docs/operating")

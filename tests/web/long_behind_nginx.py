@@ -19,8 +19,8 @@ from raftnet.config import MachineConfig
 from raftnet.localcluster.processes import ROOT, free_ports, port_is_taken, wait_until
 from raftnet.web.certificates import load_context
 from tests.support.secretfiles import secret_file
-from tests.web.page.browser import Browser
-from tests.web.page.whole import Whole
+from tests.web.dashboard.browser import Browser
+from tests.web.dashboard.whole import Whole
 from tests.web.sqs.awsvariables import aws_variables
 from tests.web.sqs.serving import Served
 from tests.web.sqs.signing import Peer
