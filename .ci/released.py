@@ -1,7 +1,7 @@
 """Check that this checkout still offers the interface in the user manual of the last release.
 
 It compares the library's names, parameters and tuples, the commands with their options and
-variables, the HTTP routes and the metrics. Additions are allowed. tests/upgrade checks the
+variables, the HTTP routes and the metrics. Additions are allowed. tests/cluster/upgrade checks the
 behaviour. Needs Celery and Django.
 """
 

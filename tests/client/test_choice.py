@@ -1,6 +1,6 @@
 """Which cluster a client uses if its addresses lead to several, and host names with several nodes.
 
-The nodes are fake. tests/membership/test_lone_nodes.py has real ones.
+The nodes are fake. tests/cluster/membership/test_lone_nodes.py has real ones.
 """
 
 import asyncio

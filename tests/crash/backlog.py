@@ -4,7 +4,7 @@ and free pages, and replace their snapshots, while they are killed."""
 import threading
 
 from raftnet.client import Client, Endpoint
-from tests.lasting.pagednodes import bodies, data_of
+from tests.cluster.endurance.pagednodes import bodies, data_of
 from tests.support.load import LoadThread
 from tools.processes import LocalCluster
 

@@ -18,7 +18,7 @@ from raftnet.errors import NoAnswerError
 from raftnet.storage.damage import DAMAGED_PREFIX
 from tests.crash.backlog import ARGUMENTS, Backlog
 from tests.crash.history import History, violations
-from tests.lasting.pagednodes import directory_of, page_table
+from tests.cluster.endurance.pagednodes import directory_of, page_table
 from tests.support.load import LoadThread
 from tools.processes import LocalCluster, wait_until
 

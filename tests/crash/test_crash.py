@@ -11,7 +11,7 @@ setUpModule = forks.instead_of_starts
 
 
 class TestCrash(unittest.TestCase):
-    """Two at once, and all; the leader alone is killed by tests.failover."""
+    """Two at once, and all; the leader alone is killed by tests.cluster.failover."""
 
     @only_thorough
     def test_two_and_all_at_once(self):

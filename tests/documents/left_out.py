@@ -25,12 +25,12 @@ DOCUMENTS = {
 }
 BLOCKS = {
     "NODES=127.0.0.1:6001,": "needs job control and netcat: long_readme.py runs it",
-    "tar xf saved": "needs the nodes stopped first: tests/sharding/test_backup.py runs it",
+    "tar xf saved": "needs the nodes stopped first: tests/cluster/sharding/test_backup.py runs it",
     "kill -9 $PID3": "continues with those nodes",
     "python3 tools/encode.py peek -n 2 --local 127.0.0.1:6003": "continues with those nodes",
     "python3 -m tests.crash --rounds 3": "is slow: long_readme.py runs it",
     "python3 -m venv .venv": "`pip install` needs packages from elsewhere: long_readme.py runs it",
-    "VENV=/opt/raftnet-": "as `pip install`; tests/upgrade/long_wheel.py runs it",
+    "VENV=/opt/raftnet-": "as `pip install`; tests/cluster/upgrade/long_wheel.py runs it",
     "pip install boto3": "as `pip install`: `.ci/measure sqs` does the same",
     "pip install 'celery": "as `pip install`: `.ci/measure results` runs raftnet's kinds",
     "python3 tools/bench.py --local 3 --work workers": "takes minutes: `.ci/measure workers`",

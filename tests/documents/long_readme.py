@@ -86,7 +86,9 @@ class ReadmeTest(unittest.TestCase):
 
     def type_in(self, shell, step):
         self.assertNotIn("#", step.command, "zsh would pass the comment on, even to kill")
-        command = self.addresses.ours(step.command).replace("-m unittest", "-m unittest tests.jobs")
+        command = self.addresses.ours(step.command).replace(
+            "-m unittest", "-m unittest tests.cluster.jobs"
+        )
         status, output = shell.run(command)
         self.assertEqual(status, step.status, shell.text)
         # Background jobs write to the same terminal, so there may be other lines.

@@ -1,6 +1,6 @@
 """The secret file, TLS, tokens and rights, from single parts to whole clusters.
 
-Long test: `python3 -m tests.lasting crowds`.
+Long test: `python3 -m tests.cluster.endurance crowds`.
 """
 
 from tests import folder_loader

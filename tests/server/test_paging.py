@@ -1,10 +1,10 @@
-"""A real node whose page files fail. The long form is tests/lasting/long_paging.py."""
+"""A real node whose page files fail. The long form is tests/cluster/endurance/long_paging.py."""
 
 import resource
 import unittest
 
-from tests.lasting.measures import page_files
-from tests.lasting.pagednodes import (
+from tests.cluster.endurance.measures import page_files
+from tests.cluster.endurance.pagednodes import (
     BATCH,
     LIMIT_S,
     PagedCase,

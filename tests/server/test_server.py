@@ -15,7 +15,7 @@ from raftnet.wire import commands, requests
 from raftnet.wire.address import parse_address
 from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from raftnet.wire.operations import STATE_VERSION
-from tests.lasting.measures import peak_bytes, rss_bytes
+from tests.cluster.endurance.measures import peak_bytes, rss_bytes
 from tests.support import forks, timelimits
 from tests.support.steadyleader import STEADY_LEADER
 from tests.support.systems import needs_proc

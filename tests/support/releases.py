@@ -17,7 +17,7 @@ from typing import NamedTuple
 from unittest import mock
 
 from raftnet.localcluster import processes
-from tests.membership import patient_node
+from tests.cluster.membership import patient_node
 from tests.support import bytecode
 from tools.processes import ROOT
 

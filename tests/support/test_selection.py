@@ -12,7 +12,7 @@ from tests.support.parallel import cases_of
 
 WITH_REAL_PROCESSES = {
     "kill and rejoin": "tests.server.test_server.TestSuspendedAndKilled",
-    "failover under load": "tests.failover.test_failover.TestKill",
+    "failover under load": "tests.cluster.failover.test_failover.TestKill",
     "mqclient.py": "tests.cli.test_commandline.CommandLineTest",
     "the decoder": "tests.tools.test_encode_decode.Streams",
     "a pool": "tests.workers.test_pool.PoolTest",

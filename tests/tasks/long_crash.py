@@ -22,7 +22,7 @@ from collections import Counter
 from raftnet import shards
 from raftnet.client import Client, JobError, JobOutcome
 from raftnet.client.core.endpoint import SECRET_VARIABLE, URL_VARIABLE
-from tests.jobs.long_crash import Worker
+from tests.cluster.jobs.long_crash import Worker
 from tests.support.secretfiles import secret_file
 from tests.support.stores import WAIT_S, clusters_of, store_of
 from tests.tasks import crashfaults, crashtasks, crashverdict

@@ -15,7 +15,7 @@ from pathlib import Path
 import psycopg
 
 from raftnet.client import Client
-from tests.jobs.long_crash import Worker
+from tests.cluster.jobs.long_crash import Worker
 from tests.support import postgres
 from tests.support.stores import WAIT_S, clusters_of
 from tools.processes import wait_until

@@ -19,7 +19,7 @@ from collections import Counter, defaultdict
 
 from raftnet.client import Client
 from raftnet.tasks import App, areceive, astep, current, receive, step
-from tests.jobs.long_crash import Worker
+from tests.cluster.jobs.long_crash import Worker
 from tests.support.stores import WAIT_S, clusters_of
 from tests.tasks.crashtasks import FOLDER, SEED, chance, folder
 from tools.processes import wait_until

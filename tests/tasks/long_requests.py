@@ -18,7 +18,7 @@ from pathlib import Path
 import psycopg
 
 from raftnet.client import Client
-from tests.jobs.long_crash import Worker
+from tests.cluster.jobs.long_crash import Worker
 from tests.support import postgres
 from tests.support.stores import WAIT_S, clusters_of
 from tools.processes import ROOT, wait_until

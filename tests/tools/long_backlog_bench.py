@@ -2,7 +2,8 @@
 
     .ci/measure backlog
 
-The limits for single messages in a paged queue are in tests/lasting/long_singlemessages.py.
+The limits for single messages in a paged queue are in
+tests/cluster/endurance/long_singlemessages.py.
 """
 
 import unittest

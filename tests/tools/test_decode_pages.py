@@ -14,8 +14,8 @@ from raftnet.errors import StorageError
 from raftnet.node.snapshots.restore import restore
 from raftnet.storage.damage import set_aside
 from raftnet.storage.disk import Disk
-from tests.lasting.measures import files_of
-from tests.lasting.pagednodes import BATCH, LIMIT_S, bodies, flip, wait_saved
+from tests.cluster.endurance.measures import files_of
+from tests.cluster.endurance.pagednodes import BATCH, LIMIT_S, bodies, flip, wait_saved
 from tools import decode
 from tools.decoding.statetext import snapshot_lines
 from tools.processes import LocalCluster

@@ -18,7 +18,7 @@ from raftnet.web.api.bodies import JSON_BYTES_MAX
 from raftnet.web.api.lists import VALUES_MAX
 from raftnet.web.sqs import fields
 from raftnet.web.sqs.dispatcher import OPERATIONS
-from tests.lasting.measures import cpu_seconds, peak_bytes
+from tests.cluster.endurance.measures import cpu_seconds, peak_bytes
 from tests.support.launch import Web
 from tests.support.timelimits import at_most
 from tests.web.long_largest_requests import ERROR_BYTES_MAX, Case, detail_of, filled, many

@@ -11,7 +11,7 @@ from datetime import datetime
 from pathlib import Path
 
 from raftnet.client import Client
-from tests.lasting.measures import cpu_seconds
+from tests.cluster.endurance.measures import cpu_seconds
 from tests.support import launch, timelimits
 from tools.processes import LocalCluster, die_with_parent, wait_until
 

@@ -2,7 +2,7 @@
 
 And beyond each bound that a client can reach: one line that says so, nothing done, and the node
 serves on. Bounds on what the cluster holds in all are tested on the machine, with smaller numbers
-(tests/machine/); what the sizes cost: python3 -m tests.lasting queues.
+(tests/machine/); what the sizes cost: python3 -m tests.cluster.endurance queues.
 """
 
 import contextlib

@@ -10,7 +10,7 @@ import os
 import time
 from unittest import mock
 
-from tests.jobs.long_crash import Worker
+from tests.cluster.jobs.long_crash import Worker
 from tests.tasks.combined import application, calling, plans, world
 from tools.processes import ROOT, wait_until
 

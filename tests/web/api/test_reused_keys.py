@@ -1,5 +1,5 @@
-"""An Idempotency-Key that is used again for a different request. tests/upgrade/long_repeats.py has
-all routes, with real processes."""
+"""An Idempotency-Key that is used again for a different request.
+tests/cluster/upgrade/long_repeats.py has all routes, with real processes."""
 
 import itertools
 import json

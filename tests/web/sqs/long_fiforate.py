@@ -16,7 +16,7 @@ import time
 from unittest import mock
 
 from raftnet.localcluster import processes
-from tests.membership import patient_node
+from tests.cluster.membership import patient_node
 from tests.support import launch, releases
 from tests.support.timelimits import at_least
 from tests.web.sqs.serving import SDK_ENVIRONMENT

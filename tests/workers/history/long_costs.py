@@ -8,7 +8,7 @@ import unittest
 
 from raftnet.client import Client
 from raftnet.workers.activity.history.records import size_of
-from tests.lasting.measures import rss_bytes
+from tests.cluster.endurance.measures import rss_bytes
 from tests.support import launch, timelimits
 from tests.workers.history.records import search, stored
 from tools.processes import LocalCluster, wait_until

@@ -1,9 +1,0 @@
-"""A store of several real clusters: routing, moves, commands, outages and upgrades.
-
-The tests also cover restored and lost shards. Long tests: `python3 -m tests.sharding.long_crash`,
-`python3 -m tests.sharding.long_copies` and `python3 -m tests.sharding.long_isolation`.
-"""
-
-from tests import folder_loader
-
-load_tests = folder_loader(__name__)
