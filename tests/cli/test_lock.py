@@ -303,7 +303,7 @@ class Running(unittest.TestCase):
 
     @only_thorough
     def test_without_the_functions_that_windows_lacks(self):
-        windows = os.path.join(ROOT, "tests/systems/windows.py")
+        windows = os.path.join(ROOT, "tests/environments/platforms/windows.py")
         self.assertEqual(
             self.finish(self.start([windows, *self.line("sh", "-c", "exit 7")])), (7, b"", b"")
         )

@@ -1,4 +1,5 @@
-"""`raftnet ready`. tests/deploy/long_pods.py uses it as a probe, with stale addresses in DNS."""
+"""`raftnet ready`. tests/environments/containers/long_pods.py uses it as a probe, with stale
+addresses in DNS."""
 
 import contextlib
 import io

@@ -1,7 +1,7 @@
 """Copies of a process that run no fork handler: the workers of uWSGI, and restored images.
 
-Each test runs a program in which raftnet cannot register such a handler. tests/hosts uses the real
-servers.
+Each test runs a program in which raftnet cannot register such a handler. tests/environments/hosts
+uses the real servers.
 """
 
 import os

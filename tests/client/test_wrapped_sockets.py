@@ -1,5 +1,5 @@
 """The client under libraries that replace sockets with Python code, and the errors of other
-systems. tests/systems/long_greenthreads.py runs the real gevent and eventlet."""
+systems. tests/environments/platforms/long_greenthreads.py runs the real gevent and eventlet."""
 
 import errno
 import functools

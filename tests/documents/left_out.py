@@ -11,7 +11,7 @@ DOCUMENTS = {
     "internals/files.md": "tests/wire compares its tables and examples",
     "internals/peers.md": "tests/wire compares its tables and examples",
     "operating/backup.md": "needs the cluster of install.md: test_operating.py runs it",
-    "operating/containers.md": "tests/deploy/long_pods.py runs it, except for plain `docker`",
+    "operating/containers.md": "tests/environments/containers/long_pods.py runs it, except for plain `docker`",
     "operating/nodes.md": "needs the cluster of install.md: test_operating.py runs it",
     "operating/upgrade.md": "needs the cluster of install.md: test_operating.py runs it",
     "operating/web.md": "needs the cluster of install.md: test_operating.py runs it",

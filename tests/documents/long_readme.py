@@ -13,8 +13,8 @@ from pathlib import Path
 from tests.documents.addresses import Addresses
 from tests.documents.shell import LIMIT_S, Shell
 from tests.documents.terminal import DEFAULTS
+from tests.environments.platforms.long_installed import free_row_of_ports
 from tests.support import blocks, bytecode
-from tests.systems.long_installed import free_row_of_ports
 from tools.processes import HOST, ROOT, wait_until
 
 CHECKOUT = (

@@ -28,8 +28,8 @@ from pathlib import Path
 from tests.documents.addresses import Addresses
 from tests.documents.shell import LIMIT_S, Shell
 from tests.documents.terminal import DEFAULTS, DocumentError
+from tests.environments.platforms.long_installed import free_row_of_ports, pip
 from tests.support import blocks
-from tests.systems.long_installed import free_row_of_ports, pip
 from tests.web.dashboard.browser import Browser
 from tools.processes import HOST, ROOT, wait_until
 

@@ -27,9 +27,9 @@ import raftnet.server.command  # noqa: F401  # so that forks have them (tests/su
 from raftnet.client import Client
 from raftnet.errors import RaftnetError
 from tests.documents import addresses, system
+from tests.environments.platforms.long_installed import free_row_of_ports
 from tests.support import blocks, bytecode
 from tests.support.blocks import Block, Step
-from tests.systems.long_installed import free_row_of_ports
 from tools.processes import HOST, ROOT, LocalCluster, port_is_taken, wait_until
 
 LIMIT_S = 60.0

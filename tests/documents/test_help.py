@@ -5,7 +5,7 @@ import subprocess
 import sys
 import unittest
 
-from tests.systems.test_oldpython import SCRIPTS
+from tests.environments.platforms.test_oldpython import SCRIPTS
 from tools.processes import ROOT
 
 PROGRAMS = [

@@ -10,8 +10,8 @@ import stat
 import unittest
 
 from raftnet.client import Client
+from tests.environments.platforms.long_installed import free_row_of_ports
 from tests.security.usercase import LOG_ALL, WAIT_S, UserCase
-from tests.systems.long_installed import free_row_of_ports
 from tools.network.emulatednetwork import Network, unavailable
 from tools.processes import HOST, free_ports, wait_until
 

@@ -20,8 +20,8 @@ from raftnet.client import RaftnetError
 from raftnet.tasks import App, TaskError, current, step
 from raftnet.tasks.django import Backend, app, signals, task_backends
 from raftnet.tasks.integrations import transactions
+from tests.environments.platforms.long_frameworks import WORK, ProjectCase
 from tests.support.stores import WAIT_S, clusters_of
-from tests.systems.long_frameworks import WORK, ProjectCase
 from tests.tasks import long_django
 from tests.tasks.long_django import setUpModule  # noqa: F401
 

@@ -5,8 +5,8 @@ python -m unittest tests.tasks.long_flask
 
 import unittest
 
+from tests.environments.platforms.long_frameworks import WORK, ProjectCase
 from tests.support import blocks
-from tests.systems.long_frameworks import WORK, ProjectCase
 
 PROJECT = """
 import os

@@ -1,6 +1,6 @@
 """Django's backend and an App keep each other off the real cluster in their tests."""
 
-from tests.systems.long_frameworks import ProjectCase
+from tests.environments.platforms.long_frameworks import ProjectCase
 
 SETTINGS = """
 TASKS = {"default": {"BACKEND": "raftnet.tasks.django.Backend", "OPTIONS": {"TIMEOUT": 60}}}

@@ -16,8 +16,8 @@ import unittest
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from tests.documents import left_out
+from tests.environments.platforms.long_frameworks import LIMIT_S, WORK, ProjectCase
 from tests.support import blocks
-from tests.systems.long_frameworks import LIMIT_S, WORK, ProjectCase
 from tools.processes import HOST, free_ports, port_is_taken, wait_until
 
 PAGES = (

@@ -6,7 +6,7 @@ import sys
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from tests.systems.long_frameworks import LIMIT_S, WORK, ProjectCase
+from tests.environments.platforms.long_frameworks import LIMIT_S, WORK, ProjectCase
 from tools.processes import wait_until
 
 SETTINGS = """

@@ -4,7 +4,7 @@ import asyncio
 import unittest
 
 from raftnet.tasks import App
-from tests.systems.long_frameworks import WORK, ProjectCase
+from tests.environments.platforms.long_frameworks import WORK, ProjectCase
 
 TASK = "from shop import app\n@app.task\ndef send():\n    return __name__\n"
 MAIN = """

@@ -16,8 +16,8 @@ from unittest import mock
 
 from raftnet import VERSION
 from tests.architecture.test_documents import faults, read
+from tests.environments.platforms.long_installed import make_environment, pip
 from tests.support import blocks, releases
-from tests.systems.long_installed import make_environment, pip
 from tools.processes import ROOT, LocalCluster, NodeProcess
 
 LIMIT_S = 300.0

@@ -9,8 +9,8 @@ import shutil
 import ssl
 import time
 
-from tests.deploy import yamlsubset
-from tests.deploy.containers import ENTRYPOINT, USER, WAIT_S
+from tests.environments.containers import yamlsubset
+from tests.environments.containers.containers import ENTRYPOINT, USER, WAIT_S
 
 NAMESPACE = "shop"
 _PROBE_EVERY_S = 1.5  # more often than the files say, so that a wrong pass is not missed

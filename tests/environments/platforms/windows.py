@@ -1,7 +1,7 @@
 """A Python program on this machine, with what Python lacks on Windows taken away, after its
 documentation:
 
-    python3 tests/systems/windows.py PROGRAM ARGUMENT...
+    python3 tests/environments/platforms/windows.py PROGRAM ARGUMENT...
 
 Modules and names are missing, select() takes sockets only, a file that is open can be neither
 removed nor replaced, and a directory cannot be opened. Where os.open() is not told that a file is
@@ -163,6 +163,6 @@ def become_windows() -> None:
 
 if __name__ == "__main__":
     become_windows()
-    sys.path[0] = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+    sys.path[0] = os.path.abspath(f"{__file__}/../../../..")  # the checkout
     del sys.argv[0]
     runpy.run_path(sys.argv[0], run_name="__main__")

@@ -5,7 +5,7 @@ import sys
 import unittest
 
 from raftnet import JobError
-from tests.systems.long_frameworks import LIMIT_S, WORK, ProjectCase
+from tests.environments.platforms.long_frameworks import LIMIT_S, WORK, ProjectCase
 from tools.processes import ROOT
 
 needs_lazy_imports = unittest.skipIf(sys.version_info < (3, 15), "needs Python 3.15")

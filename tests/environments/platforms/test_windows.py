@@ -15,10 +15,10 @@ from tests.thorough import only_thorough
 from tools.processes import HOST, ROOT, LocalCluster, free_ports
 
 LIMIT_S = 60
-WINDOWS = os.path.join(ROOT, "tests/systems/windows.py")
+WINDOWS = os.path.join(ROOT, "tests/environments/platforms/windows.py")
 _PROMPT = """
 import argparse, sys, threading
-sys.path.insert(1, "tests/systems")
+sys.path.insert(1, "tests/environments/platforms")
 import windows
 windows.become_windows()
 from raftnet.client import Client

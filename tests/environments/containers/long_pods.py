@@ -1,6 +1,6 @@
 """The steps of containers.md, with the commands and probes of tools/deploy in Linux namespaces.
 
-    python3 -m unittest tests.deploy.long_pods
+    python3 -m unittest tests.environments.containers.long_pods
 
 `.ci/run` runs the first test, with a short delay of DNS. `.ci/measure deploy` runs all of them.
 """
@@ -12,9 +12,9 @@ import re
 import tempfile
 import unittest
 
-from tests.deploy.containers import WAIT_S, Engine, unavailable
-from tests.deploy.manual import Manual
-from tests.deploy.standins import Compose, Kubernetes, checked
+from tests.environments.containers.containers import WAIT_S, Engine, unavailable
+from tests.environments.containers.manual import Manual
+from tests.environments.containers.standins import Compose, Kubernetes, checked
 from tests.support import timelimits
 from tools.processes import wait_until
 

@@ -1,7 +1,7 @@
 """Preloaded workers with Django, SQLAlchemy and NumPy, all of which the imports have used."""
 
+from tests.environments.platforms.long_frameworks import WORK, ProjectCase, example
 from tests.support import postgres
-from tests.systems.long_frameworks import WORK, ProjectCase, example
 
 JOBS = 4
 SHOP = """

@@ -10,7 +10,7 @@ import uuid
 from collections import Counter
 from typing import Any, NamedTuple
 
-from tests.hosts.table import WORKERS
+from tests.environments.hosts.table import WORKERS
 from tests.support.load import LoadThread
 from tests.support.stores import WAIT_S
 from tools.processes import HOST, wait_until

@@ -1,6 +1,6 @@
 """The Django and httpx examples of the manual, with the real libraries, which .ci/run installs.
 
-python -m tests.systems.long_frameworks
+python -m tests.environments.platforms.long_frameworks
 """
 
 import contextlib

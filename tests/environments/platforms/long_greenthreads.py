@@ -1,6 +1,6 @@
 """The blocking client and worker pools under the real gevent and eventlet, which .ci/run installs.
 
-    python -m tests.systems.long_greenthreads
+    python -m tests.environments.platforms.long_greenthreads
 
 Green threads share one client through the death of the leader. Each library is tried with its
 patch applied before raftnet is imported, and after.

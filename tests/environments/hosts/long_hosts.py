@@ -1,6 +1,6 @@
 """Runs application/ under real hosts, with raftnet as pip installs it, and judges the answers.
 
-    python -m tests.hosts.long_hosts [--commit COMMIT] [--cluster KIND] HOST...
+    python -m tests.environments.hosts.long_hosts [--commit COMMIT] [--cluster KIND] HOST...
 
 table.py has the hosts, and verdict.py the checks. Needs Linux, Django and Celery;
 .ci/run and `.ci/measure hosts` install them. `--commit 9d3394ca uwsgi uvicorn` shows two failures.
@@ -23,12 +23,12 @@ from pathlib import Path
 
 from raftnet import shards
 from raftnet.client import Client, RaftnetError
-from tests.hosts import verdict
-from tests.hosts.load import ASGI_ACTIONS, WSGI_ACTIONS, Load, request
-from tests.hosts.table import HOSTS, WORKERS
+from tests.environments.hosts import verdict
+from tests.environments.hosts.load import ASGI_ACTIONS, WSGI_ACTIONS, Load, request
+from tests.environments.hosts.table import HOSTS, WORKERS
+from tests.environments.platforms.long_installed import pip
 from tests.support.secretfiles import secret_file
 from tests.support.stores import WAIT_S, clusters_of, store_of
-from tests.systems.long_installed import pip
 from tools.processes import (
     HOST,
     ROOT,

@@ -3,9 +3,9 @@
 import unittest
 from collections import Counter
 
-from tests.hosts import verdict
-from tests.hosts.load import SENDERS, Answer
-from tests.hosts.table import HOSTS
+from tests.environments.hosts import verdict
+from tests.environments.hosts.load import SENDERS, Answer
+from tests.environments.hosts.table import HOSTS
 
 IMPORTED = [f"import-{sender}" for sender in SENDERS]
 

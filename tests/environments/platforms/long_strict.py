@@ -1,6 +1,6 @@
 """Each program with PYTHON_LAZY_IMPORTS=all and with warnings as errors, also in child processes.
 
-    python -m unittest tests.systems.long_strict
+    python -m unittest tests.environments.platforms.long_strict
 
 It needs Celery. A warning in a destructor or a thread ends no program, so all output is searched.
 """

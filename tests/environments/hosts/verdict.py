@@ -4,7 +4,7 @@ import itertools
 from collections import Counter
 from typing import NamedTuple
 
-from tests.hosts.load import SENDERS
+from tests.environments.hosts.load import SENDERS
 
 
 class Fault(NamedTuple):

@@ -3,10 +3,10 @@
 import subprocess
 import sys
 
+from tests.environments.platforms.long_frameworks import LIMIT_S, WORK, ProjectCase
 from tests.support import blocks, postgres
-from tests.systems.long_frameworks import LIMIT_S, WORK, ProjectCase
 
-SESSION = "from tests.systems.wagtailsite import Session; Session().debug()"
+SESSION = "from tests.environments.platforms.wagtailsite import Session; Session().debug()"
 
 
 class WagtailTest(ProjectCase):

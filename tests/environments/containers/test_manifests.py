@@ -6,8 +6,8 @@ import sys
 import unittest
 
 from raftnet.cli.commands import ready
-from tests.deploy import yamlsubset
-from tests.deploy.containers import DEPLOY
+from tests.environments.containers import yamlsubset
+from tests.environments.containers.containers import DEPLOY
 
 OBJECTS = {
     (each["kind"], each["metadata"]["name"]): each["spec"]

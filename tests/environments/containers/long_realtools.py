@@ -14,9 +14,9 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from tests.deploy import yamlsubset
-from tests.deploy.containers import DEPLOY, WAIT_S
-from tests.deploy.manual import Manual
+from tests.environments.containers import yamlsubset
+from tests.environments.containers.containers import DEPLOY, WAIT_S
+from tests.environments.containers.manual import Manual
 from tools.processes import HOST, ROOT, die_with_parent, free_ports, wait_until
 
 

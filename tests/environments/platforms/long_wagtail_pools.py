@@ -5,8 +5,8 @@ import statistics
 import subprocess
 import sys
 
+from tests.environments.platforms.long_frameworks import LIMIT_S, WORK, ProjectCase
 from tests.support import timelimits
-from tests.systems.long_frameworks import LIMIT_S, WORK, ProjectCase
 from tools.measure.benchusage import MIB, proportional_bytes, total_cpu_s
 from tools.processes import HOST, LocalCluster, free_ports, port_is_taken, wait_until
 
