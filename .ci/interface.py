@@ -173,7 +173,8 @@ def tool_options(release: Path) -> Iterator[str]:
 def table_rows(page: str, first_cell: str) -> Iterator[list[str]]:
     """Yield the cells of each row whose first cell is code that matches this pattern.
 
-    These are this checkout's own pages. tests/documents checks that they agree with its code.
+    These are this checkout's own pages. tests/project/documents checks that they agree with its
+    code.
     """
     for line in Path(REFERENCE, page).read_text("utf-8").splitlines():
         if re.match(rf"\| `{first_cell}` \|", line):

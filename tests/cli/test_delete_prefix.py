@@ -9,10 +9,10 @@ from raftnet.cli.commands import keyprefix
 from raftnet.cli.output import Output
 from raftnet.client import Client, NoAnswerError
 from raftnet.tasks import App, gather, receive, step
-from tests.architecture.test_reserved_keys import examples_of_manual
 from tests.cli.commandlines import ROOT
 from tests.cli.terminals import Typed
 from tests.cli.test_jobs import JobsCase
+from tests.project.architecture.test_reserved_keys import examples_of_manual
 
 
 class Command(JobsCase):

@@ -16,7 +16,7 @@ import urllib.request
 from pathlib import Path
 
 from raftnet.security.credentials import read_url
-from tests.documents.system import install_programs
+from tests.project.documents.system import install_programs
 from tests.security.leaks import ArgumentSampler, Needles
 from tools.processes import ROOT, wait_until
 

@@ -48,10 +48,12 @@ class SelectionTest(unittest.TestCase):
         self.assertEqual(selection.slow_names() - classes - modules, set())
 
     def test_a_pattern_or_a_folder_includes_slow_classes(self):
-        slow = "tests.documents.test_pages.Pages"
+        slow = "tests.project.documents.test_pages.Pages"
         self.assertIn(slow, selection.slow_names())
         self.assertEqual(discovered(patterns=[f"{slow}.*"]), {slow})
-        self.assertIn(slow, classes_of(unittest.TestLoader().loadTestsFromName("tests.documents")))
+        self.assertIn(
+            slow, classes_of(unittest.TestLoader().loadTestsFromName("tests.project.documents"))
+        )
 
     def test_every_folder_of_tests_can_be_named(self):
         for path in checkout.files("tests/**/test_*.py"):

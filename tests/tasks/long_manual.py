@@ -1,7 +1,7 @@
 """The programs of the manual's pages about tasks, with FastAPI in uvicorn, pytest and more.
 
-tests/documents/test_pages.py types these pages too, but it only saves the files that need a library
-or pytest. This module runs those files.
+tests/project/documents/test_pages.py types these pages too, but it only saves the files that need a
+library or pytest. This module runs those files.
 
 python -m unittest tests.tasks.long_manual
 """
@@ -15,8 +15,8 @@ import threading
 import unittest
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from tests.documents import left_out
 from tests.environments.platforms.long_frameworks import LIMIT_S, WORK, ProjectCase
+from tests.project.documents import left_out
 from tests.support import blocks
 from tools.processes import HOST, free_ports, port_is_taken, wait_until
 

@@ -17,7 +17,7 @@ from pathlib import Path
 from raftnet import VERSION, shards
 from raftnet.client import Client, RefusedError
 from raftnet.server import moverprocess
-from tests.documents.terminal import Terminal
+from tests.project.documents.terminal import Terminal
 from tests.support import blocks, forks, launch, releases
 from tests.support.secretfiles import secret_file
 from tools.processes import HOST, LocalCluster, free_ports, wait_until

@@ -15,8 +15,8 @@ from pathlib import Path
 from unittest import mock
 
 from raftnet import VERSION
-from tests.architecture.test_documents import faults, read
 from tests.environments.platforms.long_installed import make_environment, pip
+from tests.project.architecture.test_documents import faults, read
 from tests.support import blocks, releases
 from tools.processes import ROOT, LocalCluster, NodeProcess
 

@@ -9,8 +9,8 @@ import sys
 import time
 from pathlib import Path
 
-from tests.documents.system import install_programs
 from tests.environments.containers.containers import DEPLOY, WAIT_S
+from tests.project.documents.system import install_programs
 from tests.support import blocks
 from tools.processes import ROOT, own_environment
 

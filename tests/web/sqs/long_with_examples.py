@@ -11,7 +11,7 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
-from tests.documents.terminal import Terminal
+from tests.project.documents.terminal import Terminal
 from tests.support import blocks
 from tests.support.blocks import Step
 from tests.web.sqs.serving import SDK_ENVIRONMENT

@@ -2,7 +2,7 @@
 
 import unittest
 
-from tests.documents.addresses import Addresses
+from tests.project.documents.addresses import Addresses
 from tests.support import blocks
 from tests.support.blocks import Block, Step
 

@@ -8,7 +8,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from tests.documents.system import install_programs, unit_name
+from tests.project.documents.system import install_programs, unit_name
 from tests.support import blocks, secretfiles
 from tools.processes import (
     HOST,

@@ -3,7 +3,7 @@
 import unittest
 from unittest import mock
 
-from tests.documents.terminal import Terminal
+from tests.project.documents.terminal import Terminal
 from tests.support import blocks, forks
 from tests.thorough import only_thorough
 from tools.processes import HOST, free_ports, port_is_taken
@@ -35,7 +35,9 @@ class LocalClusters(unittest.TestCase):
 
     @only_thorough
     def test_shards(self):
-        with mock.patch("tests.documents.terminal.free_row_of_ports", first_of_nine_free_ports):
+        with mock.patch(
+            "tests.project.documents.terminal.free_row_of_ports", first_of_nine_free_ports
+        ):
             self.type_section("Spread keys over several clusters")
 
 

@@ -5,7 +5,7 @@ import re
 import tomllib
 import unittest
 
-from tests.architecture.test_documents import MANUAL, ROOT, anchor, paths, read
+from tests.project.architecture.test_documents import MANUAL, ROOT, anchor, paths, read
 from tests.support import blocks, checkout
 
 ALL_PAGES = checkout.paths(f"{MANUAL}/**/*.md")

@@ -6,8 +6,8 @@ They need its systemd unit, so test_pages.py cannot type them on a new cluster o
 import shutil
 import unittest
 
-from tests.documents.left_out import BLOCKS, is_among
-from tests.documents.terminal import Terminal
+from tests.project.documents.left_out import BLOCKS, is_among
+from tests.project.documents.terminal import Terminal
 from tests.support import blocks, forks
 
 setUpModule = forks.instead_of_starts

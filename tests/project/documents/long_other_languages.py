@@ -1,6 +1,6 @@
 """The recipes of queues/other-languages.md lose nothing when the leader or the web process fails.
 
-    python3 -m unittest tests.documents.long_other_languages        # needs Node.js 26
+    python3 -m unittest tests.project.documents.long_other_languages        # needs Node.js 26
 
 The page's files are saved as they are, and probes.mjs calls them. Their leases and locks last 30 s,
 so two tests mostly wait.
@@ -19,7 +19,7 @@ import unittest
 from pathlib import Path
 
 from raftnet import Client, LockError
-from tests.documents.terminal import Terminal
+from tests.project.documents.terminal import Terminal
 from tests.support import blocks, forks, launch
 from tests.support.secretfiles import secret_file
 from tools.processes import HOST, ROOT, LocalCluster, wait_until

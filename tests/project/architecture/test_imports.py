@@ -5,7 +5,7 @@ import re
 import unittest
 from pathlib import Path
 
-from tests.architecture.test_checkers import exempt_files
+from tests.project.architecture.test_checkers import exempt_files
 from tests.support import checkout
 from tools.processes import ROOT
 

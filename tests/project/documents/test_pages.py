@@ -4,8 +4,8 @@ import re
 import shutil
 import unittest
 
-from tests.documents.left_out import BLOCKS, DOCUMENTS, LONGER, is_among
-from tests.documents.terminal import Terminal
+from tests.project.documents.left_out import BLOCKS, DOCUMENTS, LONGER, is_among
+from tests.project.documents.terminal import Terminal
 from tests.support import blocks, checkout, forks
 
 setUpModule = forks.instead_of_starts

@@ -1,6 +1,6 @@
 """Follow tutorial.md in an empty folder, with a wheel of this checkout and with chromium.
 
-    python3 -m tests.documents.long_tutorial
+    python3 -m tests.project.documents.long_tutorial
 
 All code, commands and labels come from the page. The paragraph before a block says what to do:
 
@@ -25,10 +25,10 @@ import time
 import tomllib
 from pathlib import Path
 
-from tests.documents.addresses import Addresses
-from tests.documents.shell import LIMIT_S, Shell
-from tests.documents.terminal import DEFAULTS, DocumentError
 from tests.environments.platforms.long_installed import free_row_of_ports, pip
+from tests.project.documents.addresses import Addresses
+from tests.project.documents.shell import LIMIT_S, Shell
+from tests.project.documents.terminal import DEFAULTS, DocumentError
 from tests.support import blocks
 from tests.web.dashboard.browser import Browser
 from tools.processes import HOST, ROOT, wait_until

@@ -1,7 +1,7 @@
 """vagrant.md as readers type it in: its four machines are hosts of an emulated network, and each
 command runs on the one that its prompt names. `.ci/run` calls it, because it takes seconds.
 
-    python3 -m unittest tests.documents.long_fourmachines
+    python3 -m unittest tests.project.documents.long_fourmachines
 
 systemd is played: a unit's ExecStart is started in its host, with a /var/lib of its own. The hosts
 share /etc, the current folder and the shell's variables, which stands for copying.
@@ -16,7 +16,7 @@ import subprocess
 import tempfile
 import unittest
 
-from tests.documents import system
+from tests.project.documents import system
 from tests.support import blocks
 from tests.support.blocks import Step
 from tools.network.emulatednetwork import Network, unavailable

@@ -26,8 +26,8 @@ import raftnet.cli.commandline
 import raftnet.server.command  # noqa: F401  # so that forks have them (tests/support/forks.py)
 from raftnet.client import Client
 from raftnet.errors import RaftnetError
-from tests.documents import addresses, system
 from tests.environments.platforms.long_installed import free_row_of_ports
+from tests.project.documents import addresses, system
 from tests.support import blocks, bytecode
 from tests.support.blocks import Block, Step
 from tools.processes import HOST, ROOT, LocalCluster, port_is_taken, wait_until

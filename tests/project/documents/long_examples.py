@@ -1,14 +1,14 @@
 """The examples of the documents that the suite has no time for; `.ci/run` calls it.
 
-python3 -m unittest tests.documents.long_examples
+python3 -m unittest tests.project.documents.long_examples
 """
 
 import unittest
 from unittest import mock
 
-from tests.documents import terminal
-from tests.documents.left_out import LONGER, is_among
-from tests.documents.test_pages import PAGES
+from tests.project.documents import terminal
+from tests.project.documents.left_out import LONGER, is_among
+from tests.project.documents.test_pages import PAGES
 from tests.support import blocks
 
 LIMIT_S = 300.0

@@ -1,6 +1,6 @@
 """Check the Python examples of README.md and the manual with mypy, which `.ci/run` installs.
 
-    python3 -m tests.documents.long_types [CHECKER...]      # default: mypy of this Python
+    python3 -m tests.project.documents.long_types [CHECKER...]      # default: mypy of this Python
 
 Each example becomes a module in which its lines keep their numbers, so errors name the page and the
 line. An example inherits `client`, and the imports of the examples before it on its page.
@@ -38,7 +38,7 @@ THIRD_PARTY = (
 STRICT = (
     "raftnet/docs/queues/keys.md",
     "raftnet/docs/queues/locks.md",
-    "tests/documents/typed_keys.py",
+    "tests/project/documents/typed_keys.py",
 )
 _CONFIG = f"""\
 [mypy]
@@ -95,7 +95,7 @@ def main(checker: list[str]) -> int:
     modules = [(page, source) for page in pages for source in modules_of(page)]
     modules += [
         (path, Path(ROOT, path).read_text("utf-8"))
-        for path in checkout.paths("tests/documents/typed_*.py")
+        for path in checkout.paths("tests/project/documents/typed_*.py")
     ]
     assert {page for page, _ in modules} >= set(STRICT), "a page in STRICT has no examples"
     with tempfile.TemporaryDirectory() as folder:

@@ -10,10 +10,10 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from tests.documents.addresses import Addresses
-from tests.documents.shell import LIMIT_S, Shell
-from tests.documents.terminal import DEFAULTS
 from tests.environments.platforms.long_installed import free_row_of_ports
+from tests.project.documents.addresses import Addresses
+from tests.project.documents.shell import LIMIT_S, Shell
+from tests.project.documents.terminal import DEFAULTS
 from tests.support import blocks, bytecode
 from tools.processes import HOST, ROOT, wait_until
 
