@@ -27,13 +27,15 @@ from raftnet.cli import arguments as kinds
 from raftnet.client.core.endpoint import SECRET_VARIABLE, URL_VARIABLE, Endpoint, endpoint_of
 from raftnet.errors import MalformedError, RaftnetError
 from raftnet.input.repeats import RepeatWarningParser
-from tools.measure import benchbacklog, benchshards, benchsnapshots, benchtasks, benchworkers
-from tools.measure.benchcheckouts import compare_rates
-from tools.measure.benchdelay import CLIENTS, MTU, OUTSTANDING, RUNS, measure_delays, parse_delays
-from tools.measure.benchjobs import NUMBER_BYTES
-from tools.measure.benchload import measure
-from tools.measure.benchsecured import check_rights, compare, measure_local
-from tools.measure.benchworks import WITHOUT_BATCH, WORKS
+from tools.benchmarks.loads import (
+    benchbacklog, benchshards, benchsnapshots, benchtasks, benchworkers)
+from tools.benchmarks.loads.benchcheckouts import compare_rates
+from tools.benchmarks.loads.benchdelay import (
+    CLIENTS, MTU, OUTSTANDING, RUNS, measure_delays, parse_delays)
+from tools.benchmarks.loads.benchjobs import NUMBER_BYTES
+from tools.benchmarks.loads.benchload import measure
+from tools.benchmarks.loads.benchsecured import check_rights, compare, measure_local
+from tools.benchmarks.loads.benchworks import WITHOUT_BATCH, WORKS
 from tools.network.emulatednetwork import MTU_MAX, MTU_MIN
 
 _PAYLOAD = 100

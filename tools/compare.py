@@ -13,15 +13,15 @@ from pathlib import Path
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.errors import RaftnetError
-from tools.experiments.machine import describe
-from tools.measure.arguments import checkout, names_of, positive
-from tools.peers.etcdpeer import ETCD
-from tools.peers.loads import LOADS, build_generator, run_load
-from tools.peers.natspeer import NATS
-from tools.peers.peer import Cluster, Peer, find_program
-from tools.peers.rabbitmqpeer import RABBITMQ
-from tools.peers.raftnetpeer import RAFTNET, other_raftnet
-from tools.peers.report import Results, report_lines
+from tools.benchmarks.comparison.etcdpeer import ETCD
+from tools.benchmarks.comparison.loads import LOADS, build_generator, run_load
+from tools.benchmarks.comparison.natspeer import NATS
+from tools.benchmarks.comparison.peer import Cluster, Peer, find_program
+from tools.benchmarks.comparison.rabbitmqpeer import RABBITMQ
+from tools.benchmarks.comparison.raftnetpeer import RAFTNET, other_raftnet
+from tools.benchmarks.comparison.report import Results, report_lines
+from tools.benchmarks.experiments.machine import describe
+from tools.benchmarks.loads.arguments import checkout, names_of, positive
 
 PEERS = {peer.name.lower(): peer for peer in (RAFTNET, ETCD, RABBITMQ, NATS)}
 _DESCRIPTION = """\

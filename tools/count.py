@@ -18,8 +18,8 @@ import sys
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.errors import RaftnetError
-from tools.measure.countgroups import check_groups
-from tools.measure.countruns import (
+from tools.benchmarks.loads.countgroups import check_groups
+from tools.benchmarks.loads.countruns import (
     CHANGES,
     CLIENT_OPERATIONS,
     SERIES,
@@ -32,7 +32,7 @@ from tools.measure.countruns import (
     count_system_calls,
     measure_cpu,
 )
-from tools.measure.counttrace import NoTraceError
+from tools.benchmarks.loads.counttrace import NoTraceError
 from tools.processes import ROOT
 
 PAIRS = 3

@@ -3,7 +3,7 @@
 
 Real nodes on this machine: are their data equal after faults, how fast are they with more nodes and
 with fewer, how long does much data take, how soon does it go on after a leader's death? Ctrl-C ends
-it early, with a report of what was measured until then. The parts are in experiments/.
+it early, with a report of what was measured until then. The parts are in benchmarks/experiments/.
 """
 
 import argparse
@@ -21,7 +21,7 @@ from datetime import datetime
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.errors import RaftnetError
-from tools.experiments import (
+from tools.benchmarks.experiments import (
     amounts,
     changes,
     consistency,
@@ -30,11 +30,11 @@ from tools.experiments import (
     recovery,
     report,
 )
-from tools.experiments.etcdsystem import Etcd
-from tools.experiments.plan import FULL, QUICK, Experiment, Row
-from tools.experiments.raftnetsystem import Raftnet
-from tools.experiments.redissystem import Redis
-from tools.experiments.servers import Servers
+from tools.benchmarks.experiments.etcdsystem import Etcd
+from tools.benchmarks.experiments.plan import FULL, QUICK, Experiment, Row
+from tools.benchmarks.experiments.raftnetsystem import Raftnet
+from tools.benchmarks.experiments.redissystem import Redis
+from tools.benchmarks.experiments.servers import Servers
 
 PEERS: dict[str, type[Servers]] = {"redis": Redis, "etcd": Etcd}
 MEASUREMENTS: dict[str, list[Callable[[Experiment], None]]] = {

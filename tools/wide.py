@@ -10,11 +10,11 @@ import sys
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from raftnet.errors import RaftnetError
-from tools.measure.arguments import checkout, names_of, positive, positive_factor
-from tools.peers.peer import find_program
-from tools.uses.catalog import LOADS
-from tools.uses.pairs import Row, measure
-from tools.uses.table import HEAD, line_of
+from tools.benchmarks.comparison.peer import find_program
+from tools.benchmarks.loads.arguments import checkout, names_of, positive, positive_factor
+from tools.benchmarks.uses.catalog import LOADS
+from tools.benchmarks.uses.pairs import Row, measure
+from tools.benchmarks.uses.table import HEAD, line_of
 
 _DESCRIPTION = """\
 Time many uses of raftnet beside another checkout, and locks beside etcd.

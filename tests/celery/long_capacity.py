@@ -12,7 +12,7 @@ from raftnet.client import Client, RefusedError
 from tests.celery.project import LIMIT_S, Project, url_of, wait_until_empty
 from tests.celery.shop import add, echo
 from tests.support import timelimits
-from tools.measure.benchusage import memory_bytes
+from tools.benchmarks.loads.benchusage import memory_bytes
 from tools.processes import LocalCluster, wait_until
 
 COUNTDOWNS = 100_000

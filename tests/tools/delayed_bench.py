@@ -11,7 +11,7 @@ from unittest import mock
 
 from tests.support import timelimits
 from tools import bench
-from tools.measure import benchdelay
+from tools.benchmarks.loads import benchdelay
 from tools.network.emulatednetwork import unavailable
 
 MIB = 1024 * 1024

@@ -1,6 +1,6 @@
 """What an experiment found, small and made up, for tests of the report and its plots."""
 
-from tools.experiments.plan import Row
+from tools.benchmarks.experiments.plan import Row
 
 MOMENT = {
     "began": "10:00:00",

@@ -11,8 +11,8 @@ from unittest import mock
 from tests.support import timelimits
 from tests.tools.test_count import SERIES
 from tools import count
-from tools.measure import countruns
-from tools.measure.countsteps import MeasuredCluster
+from tools.benchmarks.loads import countruns
+from tools.benchmarks.loads.countsteps import MeasuredCluster
 from tools.processes import ROOT
 
 

@@ -13,8 +13,8 @@ import sys
 import tempfile
 import unittest
 
+from tools.benchmarks.experiments import report
 from tools.experiment import MEASUREMENTS, PEERS
-from tools.experiments import report
 from tools.processes import ROOT, wait_until
 
 LIMIT_S = 300.0

@@ -11,8 +11,8 @@ import tempfile
 from tests.support import timelimits
 from tests.support.releases import LAST_RELEASE, VERSION_0_4_0, unpack
 from tools import wide
-from tools.uses.pairs import ratios_of
-from tools.uses.queues import ENQUEUE_OPTIONS
+from tools.benchmarks.uses.pairs import ratios_of
+from tools.benchmarks.uses.queues import ENQUEUE_OPTIONS
 
 SLOWER_MAX = 1.05
 # Other limits on a row's time, as a multiple of the release's.

@@ -10,7 +10,7 @@ import unittest
 from tests.support import timelimits
 from tests.support.releases import RELEASES, unpack
 from tests.tools.test_benchsecured import run_bench
-from tools.measure.benchworkers import KINDS
+from tools.benchmarks.loads.benchworkers import KINDS
 
 COMMIT = "5a991f6"
 GAINS = {"work": 1.8, "work-prefetch": 2.5, "consume": 3.5, "consume-async": 3.5}

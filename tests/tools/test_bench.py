@@ -17,10 +17,10 @@ from raftnet.wire.frames import FrameReader
 from tests.support import forks
 from tests.support.timelimits import only_measured
 from tools import bench
-from tools.measure.benchdelay import (
+from tools.benchmarks.loads.benchdelay import (
     CLIENTS, OUTSTANDING, choose_outstanding, parse_delays, send_buffer_rate, session_limit)
-from tools.measure.benchload import Load, measure
-from tools.measure.benchworks import WORKS
+from tools.benchmarks.loads.benchload import Load, measure
+from tools.benchmarks.loads.benchworks import WORKS
 from tools.processes import LocalCluster
 
 setUpModule = forks.instead_of_starts

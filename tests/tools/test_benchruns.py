@@ -18,10 +18,10 @@ from tests.support import forks
 from tests.support.timelimits import only_measured
 from tests.tools.test_benchsecured import run_bench
 from tools import bench
-from tools.measure import benchusage, benchworkers
-from tools.measure.benchbacklog import Bodies
-from tools.measure.benchcheckouts import alternate, cluster_of
-from tools.measure.benchusage import MIB
+from tools.benchmarks.loads import benchusage, benchworkers
+from tools.benchmarks.loads.benchbacklog import Bodies
+from tools.benchmarks.loads.benchcheckouts import alternate, cluster_of
+from tools.benchmarks.loads.benchusage import MIB
 from tools.processes import NODE_PROGRAM, ROOT, NodeProcess
 
 setUpModule = forks.instead_of_starts
@@ -275,7 +275,9 @@ class RunsTest(unittest.TestCase):
         self.assertGreater(min(line["calls_per_s"] for line in lines), 0)
 
     def test_a_plain_workload_against_a_checkout(self):
-        with mock.patch("tools.measure.benchcheckouts.cluster_of", wraps=cluster_of) as started:
+        with mock.patch(
+            "tools.benchmarks.loads.benchcheckouts.cluster_of", wraps=cluster_of
+        ) as started:
             other = Path(self.enterContext(tempfile.TemporaryDirectory()))
             (other / "node.py").symlink_to(NODE_PROGRAM)
             (line,) = self.lines(f"--work put --seconds 0.2 --warmup 0 --against {other}")
@@ -291,7 +293,7 @@ class RunsTest(unittest.TestCase):
             self.assertEqual(
                 [node.command[1] for node in cluster.nodes], [str(checkout / "node.py")] * 2
             )
-        with forks.none(), mock.patch("tools.measure.benchcheckouts.ROOT", str(checkout)):
+        with forks.none(), mock.patch("tools.benchmarks.loads.benchcheckouts.ROOT", str(checkout)):
             found = run_bench("--local", "1", "--work", "workers", "--clients", "1", "--fill", "50")
         self.assertEqual(found, (1, "", "bench.py: work: a worker exited: the other library\n"))
 

@@ -15,9 +15,9 @@ from tests.support.secretfiles import secret_file
 from tests.support.systems import needs_proc
 from tests.tools.test_bench import arguments, measure_some
 from tools import bench
-from tools.measure import benchsecured
-from tools.measure.benchload import find_leader
-from tools.measure.benchworks import WORKS
+from tools.benchmarks.loads import benchsecured
+from tools.benchmarks.loads.benchload import find_leader
+from tools.benchmarks.loads.benchworks import WORKS
 from tools.processes import LocalCluster
 
 setUpModule = forks.instead_of_starts

@@ -9,7 +9,7 @@ from unittest import mock
 
 from raftnet.errors import RaftnetError
 from tools import compare
-from tools.peers.peer import Cluster
+from tools.benchmarks.comparison.peer import Cluster
 
 RATES = {"raftnet": [1_000, 23_456, 99_000], "etcd": [30_000, 40_000, 50_000]}
 

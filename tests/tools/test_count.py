@@ -20,9 +20,9 @@ from raftnet.errors import RaftnetError
 from tests.support.systems import needs_proc
 from tests.thorough import only_thorough
 from tools import count
-from tools.measure import countruns
-from tools.measure.countsteps import MeasuredCluster
-from tools.measure.counttrace import NoTraceError, Trace, read_trace
+from tools.benchmarks.loads import countruns
+from tools.benchmarks.loads.countsteps import MeasuredCluster
+from tools.benchmarks.loads.counttrace import NoTraceError, Trace, read_trace
 from tools.processes import ROOT, wait_until
 
 ENDS_S = 120.0

@@ -11,9 +11,9 @@ from raftnet.wire.frames import FrameReader, Kind, encode_frame
 from tests.support import forks
 from tests.support.systems import needs_proc
 from tests.tools.test_bench import arguments, measure_some
-from tools.experiments.load import Load, numbered
-from tools.experiments.raftnetsystem import Raftnet
-from tools.measure.dialer import dial
+from tools.benchmarks.experiments.load import Load, numbered
+from tools.benchmarks.experiments.raftnetsystem import Raftnet
+from tools.benchmarks.loads.dialer import dial
 from tools.processes import HOST, LocalCluster
 
 setUpModule = forks.instead_of_starts

@@ -15,11 +15,11 @@ from xml.etree import ElementTree
 from raftnet.errors import RaftnetError
 from tests.tools.experimentresults import results
 from tools import experiment
-from tools.experiments import chart, figures, report
-from tools.experiments.etcdsystem import _Gateway
-from tools.experiments.load import Ack
-from tools.experiments.plan import FULL, QUICK
-from tools.experiments.redissystem import _Pipeline, command
+from tools.benchmarks.experiments import chart, figures, report
+from tools.benchmarks.experiments.etcdsystem import _Gateway
+from tools.benchmarks.experiments.load import Ack
+from tools.benchmarks.experiments.plan import FULL, QUICK
+from tools.benchmarks.experiments.redissystem import _Pipeline, command
 
 _SVG = "{http://www.w3.org/2000/svg}"
 

@@ -8,7 +8,7 @@ from unittest import mock
 
 from raftnet.errors import MalformedError
 from tools import bench, demo, netem, simulate
-from tools.measure.benchdelay import parse_delays
+from tools.benchmarks.loads.benchdelay import parse_delays
 from tools.network.linkprofile import LinkProfile
 from tools.simulation.network import NetworkProfile
 

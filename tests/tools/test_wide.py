@@ -9,9 +9,9 @@ from unittest import mock
 
 from tests.support import timelimits
 from tests.tools.long_wide import judge
-from tools.uses import pairs
-from tools.uses.pairs import Row
-from tools.uses.table import line_of
+from tools.benchmarks.uses import pairs
+from tools.benchmarks.uses.pairs import Row
+from tools.benchmarks.uses.table import line_of
 
 
 def figures(seconds, **more):

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from tests.support import launch, releases
 from tests.support.timelimits import at_most
-from tools.measure.wrk import run_wrk
+from tools.benchmarks.loads.wrk import run_wrk
 from tools.processes import LocalCluster
 
 RELEASE = next(each for each in releases.RELEASES if each.commit.startswith("9d3394c"))

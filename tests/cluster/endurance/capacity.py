@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterator
 from raftnet.client import Client
 from raftnet.errors import RaftnetError
 from tests.cluster.endurance.measures import MIB, peak_bytes
-from tools.experiments.load import Load
-from tools.experiments.raftnetsystem import Raftnet
-from tools.experiments.system import Write
+from tools.benchmarks.experiments.load import Load
+from tools.benchmarks.experiments.raftnetsystem import Raftnet
+from tools.benchmarks.experiments.system import Write
 
 SIZES = (10, 100, 1_000, 10_000, 100_000)  # bytes of a value
 _CLIENTS = 4

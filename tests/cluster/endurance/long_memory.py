@@ -38,7 +38,7 @@ from tests.cluster.endurance.memoryloads import LOADS
 from tests.cluster.endurance.talk import Talk, request
 from tests.support import launch
 from tests.support.steadyleader import STEADY_LEADER
-from tools.measure.benchusage import child_peak_bytes, descendants, memory_bytes
+from tools.benchmarks.loads.benchusage import child_peak_bytes, descendants, memory_bytes
 from tools.processes import LocalCluster, wait_until
 
 LIMIT = 128 << 20

@@ -17,9 +17,9 @@ from raftnet.cli import arguments as kinds
 from raftnet.client import Client, Message
 from raftnet.errors import RaftnetError
 from tests.support.steadyleader import STEADY_LEADER
-from tools.measure.benchbacklog import MESSAGES_MIN, WAIT_S, Bodies, Peaks
-from tools.measure.benchjobs import NUMBER_BYTES
-from tools.measure.benchusage import MIB
+from tools.benchmarks.loads.benchbacklog import MESSAGES_MIN, WAIT_S, Bodies, Peaks
+from tools.benchmarks.loads.benchjobs import NUMBER_BYTES
+from tools.benchmarks.loads.benchusage import MIB
 from tools.processes import LocalCluster, NodeProcess, wait_until
 
 

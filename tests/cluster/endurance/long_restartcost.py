@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from raftnet.client import Client
 from tests.support import releases, timelimits
-from tools.measure.benchcheckouts import cluster_of
-from tools.measure.benchusage import MIB, cpu_s, memory_bytes
+from tools.benchmarks.loads.benchcheckouts import cluster_of
+from tools.benchmarks.loads.benchusage import MIB, cpu_s, memory_bytes
 from tools.processes import ROOT
 
 RELEASE = next(each for each in releases.RELEASES if each.commit.startswith("9d3394c"))

@@ -12,7 +12,7 @@ import unittest
 from raftnet.client import Client
 from raftnet.tasks import App
 from tests.support.timelimits import at_least, at_most
-from tools.measure.benchusage import descendants, memory_bytes
+from tools.benchmarks.loads.benchusage import descendants, memory_bytes
 from tools.processes import ROOT, LocalCluster, wait_until
 
 LIMIT_S = 600

@@ -22,8 +22,8 @@ from tests.cluster.sharding import costs
 from tests.support import timelimits
 from tests.support.load import LoadThread
 from tests.support.stores import WAIT_S, StoreCase, clusters_of
-from tools.measure import countruns
-from tools.measure.countsteps import MeasuredCluster
+from tools.benchmarks.loads import countruns
+from tools.benchmarks.loads.countsteps import MeasuredCluster
 from tools.processes import ROOT
 
 VALUE = "v" * 100

@@ -7,7 +7,7 @@ import sys
 
 from tests.environments.platforms.long_frameworks import LIMIT_S, WORK, ProjectCase
 from tests.support import timelimits
-from tools.measure.benchusage import MIB, proportional_bytes, total_cpu_s
+from tools.benchmarks.loads.benchusage import MIB, proportional_bytes, total_cpu_s
 from tools.processes import HOST, LocalCluster, free_ports, port_is_taken, wait_until
 
 RUNS = 3

@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 from raftnet.cli import arguments as kinds
 from raftnet.errors import RaftnetError
 from tests.support import launch
-from tools.measure.benchusage import total_cpu_s
+from tools.benchmarks.loads.benchusage import total_cpu_s
 from tools.processes import HOST, LocalCluster, free_ports, port_is_taken, wait_until
 
 CLIENTS = (1, 32)
