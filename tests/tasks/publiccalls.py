@@ -351,8 +351,5 @@ REFUSED = {
 # These send no request, so there is nothing to compare: they describe the client, or declare tasks.
 WITHOUT_REQUESTS = {
     "Client": "endpoint store_endpoint known_members known_nodes learn read_index resume_token",
-    "App": "configure connection discover endpoint on_commit queues schedule signature_of task "
-    "testing variable_of",
+    "App": "configure discover schedule task testing",
 }
-# A worker pool calls these. In a test, `cluster.run` does.
-FOR_POOLS = {"App": "attach deploy describe event_loop note_aborted preload prepare run_async"}

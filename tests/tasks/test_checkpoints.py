@@ -19,6 +19,7 @@ from raftnet.tasks import (
     step,
     then,
 )
+from raftnet.tasks.taskset import TaskSet
 from raftnet.tasks.workflows import checkpoints
 from tests.tasks.test_app import AppCase
 
@@ -40,13 +41,13 @@ class FaultCase(AppCase):
                 fault(next(numbers))
             return send(request)
 
-        call = type(self.app).__call__
+        call = TaskSet.__call__
 
-        def with_faults(app, message):
+        def with_faults(task_set, message):
             with mock.patch.object(self.client, "_send", faulty):
-                return call(app, message)
+                return call(task_set, message)
 
-        with mock.patch.object(type(self.app), "__call__", with_faults):
+        with mock.patch.object(TaskSet, "__call__", with_faults):
             yield
 
     def run_until_killed(self, at):

@@ -75,7 +75,7 @@ class OtherAppsTest(unittest.TestCase):
             expected = [*map(self.mail.bind, (1, 2, 3)), late.bind(4)]
             self.assertEqual((cluster.queued(), cluster.dead()), (expected, []))
             self.assertIs(self.mailer.client, cluster.client)
-        self.assertFalse(self.mailer.connection.is_testing)
+        self.assertFalse(self.mailer._task_set.connection.is_testing)
 
     def test_an_app_prefers_its_own_test_and_then_that_of_the_running_job(self):
         _, third = new_app("third")

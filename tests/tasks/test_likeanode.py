@@ -145,8 +145,8 @@ class LikeANodeTest(unittest.TestCase):
 class CoverageTest(unittest.TestCase):
     def test_every_public_member_is_in_a_table(self):
         listed = {name.partition(",")[0] for name in AS_ON_A_NODE | REFUSED}
-        for table in (publiccalls.WITHOUT_REQUESTS, publiccalls.FOR_POOLS):
-            listed |= {f"{kind}.{name}" for kind, names in table.items() for name in names.split()}
+        for kind, names in publiccalls.WITHOUT_REQUESTS.items():
+            listed |= {f"{kind}.{name}" for name in names.split()}
         public = {f"{kind.__name__}.{name}" for kind in CLASSES for name in public_members(kind)}
         self.assertEqual(listed, public, "publiccalls.py must list each public member")
 
