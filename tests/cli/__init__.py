@@ -1,4 +1,4 @@
-"""The command line and the prompt, mostly against fake nodes (client/fakenode.py)."""
+"""The command line and the prompt, mostly against fake nodes (support/fakenode.py)."""
 
 from tests import folder_loader
 

@@ -1,5 +1,5 @@
 """The library against nodes that redirect, drop, refuse, lie, and fall silent at every point
-(fakenode.py), and against real ones.
+(support/fakenode.py), and against real ones.
 """
 
 from tests import folder_loader

@@ -1,4 +1,5 @@
-"""`python3 -m tests.cluster.endurance`: the long tests of what lasts, all parts or those named, with figures.
+"""`python3 -m tests.cluster.endurance`: the long tests of what lasts, all parts or those named,
+with figures.
 
 - bounded: a message that nobody takes, while others pass; an idle cluster writes nothing
 - soak: memory, descriptors and disk stay flat under a mixed load

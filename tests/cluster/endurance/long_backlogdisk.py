@@ -1,4 +1,6 @@
-"""Real nodes and the disk space of a backlog: `python3 -m tests.cluster.endurance.long_backlogdisk PART...`.
+"""Real nodes and the disk space of a backlog.
+
+    python3 -m tests.cluster.endurance.long_backlogdisk PART...
 
 - follower: one follower has a small disk. Producers get FULL, a snapshot still fits, consumers
   receive everything in order through a killed leader, and enqueues are accepted again.

@@ -1,7 +1,9 @@
 """The node's time for finding, listing, cancelling and promoting messages in a very long queue.
 
-    python3 -m unittest tests.cluster.endurance.long_singlemessages    20,000 messages; checks only results
-    .ci/measure messages                                     1,000,000 messages; also checks times
+    python3 -m unittest tests.cluster.endurance.long_singlemessages
+    .ci/measure messages
+
+The first has 20,000 messages, and checks only results. The second has 1,000,000, and checks times.
 
 A figure is the state machine's CPU time for one command: the median of five, at the head, in the
 middle or at the tail of the queue, whichever is slowest. The last test measures a real node.

@@ -1,4 +1,5 @@
-"""Puts of another client, one after the other: `python3 -m tests.cluster.endurance.puts ADDRESS,ADDRESS...`
+"""Puts of another client, one after the other:
+`python3 -m tests.cluster.endurance.puts ADDRESS,ADDRESS...`
 
 In a process of its own, so that a load beside it does not hold it up. Prints a line when it begins.
 Ends with its standard input, and prints how long the puts took, in milliseconds, a line each.

@@ -1,4 +1,5 @@
-"""Short forms of the long tests of what lasts (`python3 -m tests.cluster.endurance`), with real processes."""
+"""Short forms of the long tests of what lasts (`python3 -m tests.cluster.endurance`), with real
+processes."""
 
 import unittest
 

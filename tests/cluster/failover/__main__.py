@@ -1,4 +1,5 @@
-"""`python3 -m tests.cluster.failover --times 30`: fail-over of real nodes, with figures, a line a fault."""
+"""`python3 -m tests.cluster.failover --times 30`: fail-over of real nodes, with figures, a line a
+fault."""
 
 import argparse
 import random

@@ -1,4 +1,5 @@
-"""Short fail-overs of real processes; `python3 -m tests.cluster.failover` is the long one, with figures."""
+"""Short fail-overs of real processes; `python3 -m tests.cluster.failover` is the long one, with
+figures."""
 
 import unittest
 from unittest import mock

@@ -1,4 +1,5 @@
-"""`python3 -m tests.cluster.membership`: the long membership test, all of its parts or those named."""
+"""`python3 -m tests.cluster.membership`: the long membership test, all of its parts or those
+named."""
 
 import argparse
 import random

@@ -1,4 +1,5 @@
-"""`python3 -m tests.cluster.partitions --times 20`: partitions of real nodes, with figures, a line a fault.
+"""`python3 -m tests.cluster.partitions --times 20`: partitions of real nodes, with figures, a line
+a fault.
 
 Needs root, the network is emulated (simulation.md, Emulated networks); elsewhere it says so and
 runs nothing."""

@@ -1,4 +1,5 @@
-"""A short partition of real nodes; `python3 -m tests.cluster.partitions` is the long form, with all."""
+"""A short partition of real nodes; `python3 -m tests.cluster.partitions` is the long form, with
+all."""
 
 import unittest
 

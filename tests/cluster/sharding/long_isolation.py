@@ -2,7 +2,7 @@
 users keep working on the other shards, with no failed call and no repeated job.
 
     python3 -m tests.cluster.sharding.long_isolation
-    python3 -m tests.cluster.sharding.long_isolation --seconds 3 --shards 1 --ways kill --users http sqs
+    python3 -m tests.cluster.sharding.long_isolation --seconds 3 --shards 1 --ways kill --users http
 """
 
 import argparse

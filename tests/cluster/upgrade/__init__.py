@@ -1,5 +1,5 @@
-"""The releases in programs.py: the files that they wrote (storing*.py) open whole. The programs of
-the last release work together with today's, also during a rolling upgrade under load.
+"""The releases in support/releases.py: the files that they wrote (storing*.py) open whole. The
+programs of the last release work together with today's, also during a rolling upgrade under load.
 """
 
 from tests import folder_loader

@@ -1,12 +1,11 @@
 """Makes an archive of the files that a release writes, and of what it reported about them.
 
-The archives are listed in programs.py. They never change, because the files of a release must open
-for ever. The release's own code does all the work, so this file imports only modules that
-every release has, and is run outside the project:
+The archives are listed in support/releases.py. They never change, because the files of a release
+must open for ever. The release's own code does all the work, so run this file as it is in
+the release's next commit, and outside the project:
 
-    git archive --prefix=5a991f6/ 5a991f6 | tar -x -C /tmp
-    PYTHONPATH=/tmp/5a991f6 python3 -P tests/cluster/upgrade/storing.py
-    tests/cluster/upgrade/stored-5a991f6.zip
+    git archive --prefix=COMMIT/ COMMIT | tar -x -C /tmp
+    PYTHONPATH=/tmp/COMMIT python3 -P tests/cluster/upgrade/storing.py stored-COMMIT.zip
 
 Each folder in it is a data directory as kill -9 leaves it, `backup` a file of `mqclient.py backup`.
 `said.json` tells by name what the nodes said of the state: a snapshot's index, size, checksum and

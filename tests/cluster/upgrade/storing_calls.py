@@ -1,9 +1,7 @@
 """Makes an archive with the stored forms that version 0.2.0 added: held calls and their timers,
 unique calls, steps in parts, events, packed results and a pool's figures. It needs Django.
 
-    git archive --prefix=b5e1337/ b5e1337 | tar -x -C /tmp
-    cp tests/cluster/upgrade/storing_calls.py tests/cluster/upgrade/storedcalls.py
-    /tmp/b5e1337/tests/cluster/upgrade PYTHONPATH=/tmp/b5e1337 python3 -P -m tests.cluster.upgrade.storing_calls ARCHIVE.zip
+The commit that added the archive has this file with the release's imports, and its commands.
 
 `log`, `snapshot` and `backup` hold the same state, as in storing_version5.py.
 """
@@ -27,8 +25,8 @@ SQUARES = 300  # enough for several blocks of packed results
 def call_as_producer(client, folder, function, *arguments):
     """Call a function of this module in a process whose app uses the client's cluster."""
     program = (
-        f"import json; from tests.cluster.upgrade.storing_calls import {function.__name__} as call; "
-        f"print(json.dumps(call(*{arguments!r})))"
+        f"from tests.cluster.upgrade.storing_calls import {function.__name__} as call; "
+        f"import json; print(json.dumps(call(*{arguments!r})))"
     )
     return json.loads(run_python(client, folder, "-c", program))
 

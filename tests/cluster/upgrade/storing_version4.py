@@ -1,8 +1,6 @@
-"""Makes an archive of files that have every feature of state version 4. It is run like storing.py:
+"""Makes an archive of files that have every feature of state version 4.
 
-    git archive --prefix=962a945/ 962a945 | tar -x -C /tmp
-    PYTHONPATH=/tmp/962a945 python3 -P tests/cluster/upgrade/storing_version4.py \\
-        tests/cluster/upgrade/stored-962a945-version4.zip
+The commit that added the archive has this file with the release's imports, and its commands.
 
 `log`, `snapshot` and `backup` hold the same state: a data directory without a snapshot, one with a
 snapshot, and a backup file. `shard-1` and `shard-2` are a store in the middle of a move: shard 1

@@ -1,9 +1,7 @@
 """Makes an archive of files with the features of state version 5, and tasks in flight. It needs
-Django and django-tasks. Run it from a copy, because stored tracebacks name their files:
+Django and django-tasks.
 
-    git archive --prefix=05513d5/ 05513d5 | tar -x -C /tmp
-    cp tests/cluster/upgrade/storing_version5.py tests/cluster/upgrade/storedtasks.py /tmp/05513d5
-    python3 /tmp/05513d5/storing_version5.py tests/cluster/upgrade/stored-05513d5-version5.zip
+The commit that added the archive has this file with the release's imports, and its commands.
 
 `log`, `snapshot` and `backup` hold the same state: a data directory without a snapshot, one whose
 snapshot refers to page files, and a backup file. `survivor` and `survivor-snapshot` are a shard

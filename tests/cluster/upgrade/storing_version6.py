@@ -2,12 +2,11 @@
 tagged values, delays that `promote` has changed (state version 6), and Celery's results,
 countdowns, revocations and chords. It needs Celery.
 
-    git archive --prefix=9d3394ca/ 9d3394ca | tar -x -C /tmp
-    cp tests/cluster/upgrade/{storing_version6,storedshipping,storedcelery,celerysteps}.py \\
-        /tmp/9d3394ca/tests/cluster/upgrade
-    PYTHONPATH=/tmp/9d3394ca python3 -P -m tests.cluster.upgrade.storing_version6 ARCHIVE.zip
+    git archive --prefix=COMMIT/ COMMIT | tar -x -C /tmp
+    PYTHONPATH=/tmp/COMMIT python3 -P -m tests.cluster.upgrade.storing_version6 ARCHIVE.zip
 
-stored-4d998c74-version6.zip was made in the same way. It also has the figures of Celery's worker.
+The archives of 9d3394ca and 4d998c74 were made with this file as it is in the commits that added
+them. The second also has the figures of Celery's worker.
 
 `log`, `snapshot` and `backup` hold the same state, as in storing_version5.py. Nothing in them
 expires while they are stored, because cluster time passes only while a node runs.

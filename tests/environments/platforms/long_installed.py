@@ -1,7 +1,7 @@
 """Installs raftnet as people do, each time into an environment of its own outside the checkout, and
 sends a message through the cluster that the command `raftnet` starts.
 
-    python3 -m tests.environments.platforms.long_installed [folder|git|wheel ...]       all, where none is named
+    python3 -m tests.environments.platforms.long_installed [folder|git|wheel ...]   (default: all)
 
 Needs pip and what it downloads to build a package; .ci/run calls it, the suite does not.
 """

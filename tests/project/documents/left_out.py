@@ -11,7 +11,7 @@ DOCUMENTS = {
     "internals/files.md": "tests/wire compares its tables and examples",
     "internals/peers.md": "tests/wire compares its tables and examples",
     "operating/backup.md": "needs the cluster of install.md: test_operating.py runs it",
-    "operating/containers.md": "tests/environments/containers/long_pods.py runs it, except for plain `docker`",
+    "operating/containers.md": "containers/long_pods.py runs it, except for plain `docker`",
     "operating/nodes.md": "needs the cluster of install.md: test_operating.py runs it",
     "operating/upgrade.md": "needs the cluster of install.md: test_operating.py runs it",
     "operating/web.md": "needs the cluster of install.md: test_operating.py runs it",
@@ -19,7 +19,7 @@ DOCUMENTS = {
     "switching/airflow.md": "needs Airflow: celery/long_airflow.py runs it",
     "switching/celery.md": "needs Celery: celery/long_manual.py runs it",
     "switching/sqs.md": "needs the SDKs: web/sqs/long_with_{examples,celery}.py run it",
-    "tasks/django.md": "needs Django: tasks/long_django.py and systems/long_frameworks.py run it",
+    "tasks/django.md": "needs Django: tasks/long_django.py and long_frameworks.py run it",
     "troubleshooting/recovery.md": "needs the cluster of install.md: test_operating.py runs it",
     "tutorial.md": "needs an installed wheel: long_tutorial.py runs it",
 }

@@ -1,4 +1,5 @@
-"""`python3 -m tests.raft.scenarios [--rewrite] [NAME ...]`: compare the scenarios, or write them anew.
+"""`python3 -m tests.raft.scenarios [--rewrite] [NAME ...]`: compare the scenarios, or write them
+anew.
 
 What --rewrite changed is shown by `git diff`, and must be read: the trace is right only because
 somebody compared it with the paper.

@@ -3,8 +3,8 @@
 The same seed is clean without the variant, so that it is the break which is noticed. Here for a few
 that are noticed soon, some of each part of the code; for all of them in
 `python3 -m tests.tools.simulation.variants --replay`. The record comes from a search
-(`python3 -m tests.tools.simulation.variants --search`); it must be made anew when the simulator changes,
-because a seed means another course then.
+(`python3 -m tests.tools.simulation.variants --search`); it must be made anew when the simulator
+changes, because a seed means another course then.
 """
 
 import unittest

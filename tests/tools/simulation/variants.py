@@ -1,7 +1,7 @@
 """Broken variants of the real code, each caught by the simulator: the proof of the prover.
 
-`python3 -m tests.tools.simulation.variants` prints the table from the record (variants.json): what is
-broken, which invariant notices, and how many seeds that takes (the median over several first
+`python3 -m tests.tools.simulation.variants` prints the table from the record (variants.json): what
+is broken, which invariant notices, and how many seeds that takes (the median over several first
 seeds). `--search [NAME...]` searches anew; `--replay` runs the recorded seed of each, which must be
 caught, and the same without the break, which must be clean (test_variants.py: a few).
 """

@@ -1,7 +1,7 @@
 """The page in a real browser, as its reader sees and uses it.
 
-`python3 -m unittest tests.web.dashboard.long_in_browser`; .ci/run does that. Not found by the suite: a
-browser takes long to start. Response times are reported to .ci/measure.
+`python3 -m unittest tests.web.dashboard.long_in_browser`; .ci/run does that. Not found by the
+suite: a browser takes long to start. Response times are reported to .ci/measure.
 """
 
 import http.server
