@@ -7,6 +7,7 @@ import unittest
 from collections.abc import Iterator
 
 from raftnet.manual import page_path
+from tests.support import checkout
 from tools.processes import ROOT
 
 MANUAL = "raftnet/docs"
@@ -159,6 +160,15 @@ class DocumentsTest(unittest.TestCase):
         }
         self.assertGreater(len(named), 20)
         self.assertEqual(named - known, set())
+
+    def test_the_map_has_each_folder_and_no_other(self):
+        tables = re.findall(r"(?m)^\| (`[^|]+)\|", read(WALK))
+        named = set(re.findall(r"`([\w/]+)/`", "".join(tables)))
+        packages = {
+            os.path.dirname(path).removeprefix("raftnet/")
+            for path in checkout.paths("raftnet/*/__init__.py", "raftnet/*/*/__init__.py")
+        }
+        self.assertEqual(named, packages - {"zatt/client"})
 
     def test_the_rules_find_what_they_are_for(self):
         self.assertEqual(len(faults("a.md", "# A b\n[x](nothing.md) [y](#a-c) [z](#a-b)")), 2)
