@@ -1,7 +1,7 @@
 """Recovery: letting restored shards serve again, and giving up lost ones (sharding.md, Sharding).
 
-Both need an answer from every other shard, and restoring.py decides the owners. As in store.py, a
-command may be interrupted anywhere and run again.
+Both need an answer from every other shard, and client/calls/restoring.py decides the owners. As in
+client/calls/store.py, a command may be interrupted anywhere and run again.
 
 - A *restored* shard was started from a backup, and serves nothing until it is resumed. A *removed*
   shard stays in the list, but gets no slots. A *lost* shard is a removed one that the operator has

@@ -3,10 +3,7 @@
 import importlib
 import weakref
 from collections.abc import Mapping
-from typing import (
-    Any,
-    Protocol,
-)
+from typing import Any, Protocol
 
 from raftnet.client import Client, Endpoint, LeasedMessage, MalformedError
 from raftnet.client.core.lazyimports import finish_own_imports
@@ -14,11 +11,7 @@ from raftnet.client.core.logs import warn
 from raftnet.client.internal.running import reserve_keys
 from raftnet.client.values.endings import reason_of
 from raftnet.tasks import discovery, opentests
-from raftnet.tasks.calls import (
-    TIME_LIMIT,
-    checked_body,
-    read_body,
-)
+from raftnet.tasks.calls import TIME_LIMIT, checked_body, read_body
 from raftnet.tasks.connection import Connection
 from raftnet.tasks.delivery.deployment import Deployment
 from raftnet.tasks.headers import Source

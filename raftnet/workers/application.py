@@ -64,4 +64,5 @@ class Servable(ABC):
 
     @abstractmethod
     def _as_application(self) -> Application:
-        """Return the object through which a worker serves this app."""
+        """Return the object through which a worker serves this app. It works only as long as the
+        caller keeps the app."""

@@ -10,6 +10,7 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
+from raftnet import App
 from raftnet.client import ErrorCode, RefusedError
 from raftnet.client.core.endpoint import endpoint_of
 from raftnet.workers.application import Application, Servable
@@ -65,6 +66,15 @@ class Shop(Application, Servable):
 
 
 app = Shop()
+
+
+def __getattr__(name):
+    """Return a real App as `unnamed`. No variable refers to it."""
+    if name != "unnamed":
+        raise AttributeError(name)
+    unnamed = App("jobs")
+    unnamed.task(name="nothing")(lambda: None)
+    return unnamed
 
 
 def report(message: LeasedMessage) -> None:

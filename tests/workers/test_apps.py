@@ -49,6 +49,12 @@ class Starting(AppCase):
         status, _ = self.work("-q", "other", "-s", self.leader.address, CLUSTER="raftnet://broken")
         self.assertEqual((status, self.seen()), (0, ["other"]))
 
+    def test_the_worker_keeps_an_app_that_no_variable_names(self):
+        self.client.queue("jobs").enqueue(json={"task": "nothing"})
+        status, _, err = self.run_words("work", "tests.workers.apps:unnamed", "--burst")
+        self.assertEqual(status, 0, err)
+        self.assertEqual(self.outcomes(), {"nothing": "done"})
+
     def other_node(self):
         cluster = FakeCluster(b"o" * 16)
         self.addCleanup(cluster.close)

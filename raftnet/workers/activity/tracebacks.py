@@ -1,8 +1,8 @@
 """The keys and values in which worker pools store tracebacks (docs/troubleshooting/jobs.md).
 
 A *failure* is an exception's type and place, such as `KeyError (jobs.py:5)`. It is a part of the
-reason that endings.py writes into a message's history, so a reader finds the key from that text.
-Pools and readers of all releases must compute the same key.
+reason that client/values/endings.py writes into a message's history, so a reader finds the key from
+that text. Pools and readers of all releases must compute the same key.
 
 All jobs with the same failure share a traceback, so it has frames and exception types, but no
 exception texts. Pools of 0.4.0 and earlier have stored the texts too, and a reader removes them.

@@ -69,8 +69,7 @@ def _run(descriptor: int, wait_for_pool_death: Callable[[], object]) -> None:
 
 
 def load(channel: Channel, startup: Startup) -> Function | None:
-    """Load the user's code and return its function or Application, or tell the pool why it
-    cannot be loaded."""
+    """Load the user's code and return its function, or tell the pool why it cannot be loaded."""
     if startup.version != VERSION:
         channel.send(Loaded(error=OTHER_VERSION))
         return None
@@ -83,8 +82,7 @@ def load(channel: Channel, startup: Startup) -> Function | None:
         function = _import_function(startup)
         functions.check_signature(function)
         if isinstance(function, Servable):
-            function = function._as_application()
-            functions.prepare(function)
+            functions.prepare(function._as_application())
     except MalformedError as error:
         channel.send(Loaded(error=str(error)))
         return None
@@ -93,7 +91,7 @@ def load(channel: Channel, startup: Startup) -> Function | None:
 
 def serve(channel: Channel, startup: Startup, function: Function) -> None:
     """Connect to the cluster, and run jobs until the pool closes the channel."""
-    app = function if isinstance(function, Application) else None
+    app = function._as_application() if isinstance(function, Servable) else None
     endpoint = startup.endpoint
     if startup.is_first:  # the pool answers with the cluster that it has chosen
         try:
@@ -110,7 +108,7 @@ def serve(channel: Channel, startup: Startup, function: Function) -> None:
             app.attach(client)
         if startup.is_first:
             deploying.deploy(app, channel)
-        with contextlib.closing(Runner(channel, client, function, startup)) as runner:
+        with contextlib.closing(Runner(channel, client, app or function, startup)) as runner:
             runner.run()
 
 

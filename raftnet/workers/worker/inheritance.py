@@ -18,7 +18,7 @@ from typing import Any
 
 from raftnet.client.core.logs import warn
 from raftnet.errors import MalformedError
-from raftnet.workers.application import Application
+from raftnet.workers.application import Servable
 from raftnet.workers.functions import Function
 from raftnet.workers.worker import descriptors, multiprocess
 
@@ -57,8 +57,8 @@ def prepare(function: Function, concurrency: int, inherited: dict[int, os.stat_r
 
 def _import_for_jobs(function: Function, concurrency: int) -> None:
     """Import the modules that each worker would otherwise load for its first job."""
-    if isinstance(function, Application):
-        function.preload()
+    if isinstance(function, Servable):
+        function._as_application().preload()
     if concurrency > 1 or "asyncio" in sys.modules:
         importlib.import_module("raftnet.workers.worker.asyncjobs")
     if "django.db.models" in sys.modules:
