@@ -123,7 +123,7 @@ class OldPoolTest(OlderCase):
         self.assertEqual(old_pool.wait(WAIT_S), 0)
 
         self.start_pool(cluster, log)
-        wait_until(lambda: queue.size().messages == 0, WAIT_S, "the new pool has finished")
+        wait_until(lambda: done.size().messages >= 2, WAIT_S, "the new pool has run the job")
         texts = [message.text for message in done.dequeue_many(10)]
         self.assertEqual(texts, ["by the old worker", "after the restart"])
 
