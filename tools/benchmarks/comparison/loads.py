@@ -72,7 +72,7 @@ def build_generator(folder: str, checkout: str) -> Path:
             "-Wall",
             "-o",
             program,
-            *Path(checkout).glob("tools/benchmarks/comparison/generator/*.c"),
+            *Path(checkout).glob("tools/**/generator/*.c"),  # its folder depends on the release
             "-lnghttp2",
             "-lz",
         ],
