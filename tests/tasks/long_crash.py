@@ -187,10 +187,7 @@ class Run:
             return False
         if self._generated.has_unstarted_jobs():  # a follow-up could slip between two queues
             return False
-        counts = [
-            app.client.queue(name).inspect(1, state="all")[1].by_state
-            for name in app._task_set.queues
-        ]
+        counts = [app.client.queue(name).inspect(1, state="all")[1].by_state for name in app.queues]
         return not (
             any(sum(each.values()) > each["scheduled"] for each in counts)
             or any(pool.stalls for pool in self._pools)

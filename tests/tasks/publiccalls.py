@@ -351,5 +351,5 @@ REFUSED = {
 # These send no request, so there is nothing to compare: they describe the client, or declare tasks.
 WITHOUT_REQUESTS = {
     "Client": "endpoint store_endpoint known_members known_nodes learn read_index resume_token",
-    "App": "configure discover schedule task testing",
+    "App": "configure discover endpoint on_commit queues schedule task testing",
 }

@@ -117,9 +117,7 @@ class DeclaringTest(AppCase):
         for name in ("shop/failed", "shop.dead"):
             self.app.configure(name, ttl="7d")
         self.app.schedule(self.note.using(queue="shop/nightly").bind(), cron="@daily")
-        self.assertEqual(
-            self.app._task_set.queues, ["shop", "shop/mail", "shop/nightly", "shop/urgent"]
-        )
+        self.assertEqual(self.app.queues, ["shop", "shop/mail", "shop/nightly", "shop/urgent"])
 
 
 class OptionsTest(AppCase):

@@ -66,7 +66,7 @@ class CellTest(unittest.TestCase):
         self.run_cell(RIGHT)
         with self.assertNoLogs("raftnet"):
             self.schedules()
-        self.assertEqual(self.app._task_set.queues, ["notes"])
+        self.assertEqual(self.app.queues, ["notes"])
 
     def test_schedules_are_replaced_with_their_task_or_alone(self):
         self.run_cell("app.schedule(app.task(name='other')(lambda: 0).bind(), every=9)")

@@ -281,7 +281,7 @@ async def _use_app(app):
         app.task(double).enqueue(1)
         messages = cluster.client.queue(app.name).peek()
         cluster.run()
-        return await _use_client(client), app._task_set.on_commit, messages, cluster.done()
+        return await _use_client(client), app.on_commit, messages, cluster.done()
 
 
 async def _use_task(app, task):
