@@ -9,14 +9,12 @@ snapshot that the other version made. long_rolling.py has the rolling upgrade un
 
 import os
 import shutil
-import subprocess
 import tempfile
 import unittest
-from pathlib import Path
+from concurrent.futures import ThreadPoolExecutor
 
-from raftnet import VERSION, shards
+from raftnet import shards
 from raftnet.client import Client, RefusedError
-from raftnet.server import moverprocess
 from tests.project.documents.terminal import Terminal
 from tests.support import blocks, forks, launch, releases
 from tests.support.secretfiles import secret_file
@@ -137,27 +135,30 @@ class SendRoleTest(unittest.TestCase):
 
 
 class ReplacedFilesTest(unittest.TestCase):
-    """The manual of 0.4.0 installs a new release over running nodes and pools."""
+    """The manual of 0.4.0 installs a new release over running nodes. Their mover then has another
+    name. long_older_releases.py has the same case for pools."""
 
-    def test_a_pool_starts_todays_workers(self):
+    def test_a_move_waits_for_the_restart_of_its_node_and_loses_nothing(self):
         root = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-        releases.unpack(releases.LAST_RELEASE, root)
-        Path(root, "jobs.py").write_text("import raftnet\ndef run(_): return raftnet.VERSION\n")
-        cluster = self.enterContext(LocalCluster(1, status_s=WAIT_S)).start()
-        queue = self.enterContext(Client(cluster.addresses, WAIT_S)).queue("jobs")
-        words = ("work", "jobs:run", "-q", "jobs", "--processes", "1", "--max-jobs", "1", "--quiet")
-        pool = subprocess.Popen(launch.command(cluster.addresses, *words, root=root), cwd=root)
-        self.enterContext(pool)
-        self.addCleanup(pool.kill)
-        wait_until(lambda: queue.describe().waiting, 2 * WAIT_S, "the pool waits for a job")
+        releases.unpack(releases.VERSION_0_4_0, root)
+        self.enterContext(releases.nodes_of(root))
+        source = self.enterContext(LocalCluster(1, status_s=WAIT_S)).start(WAIT_S)
+        target = self.enterContext(LocalCluster(1, status_s=WAIT_S)).start(WAIT_S)
+        client = self.enterContext(Client(source.addresses, WAIT_S))
+        shards.add(client, target.addresses)
+        client.queue("jobs").enqueue_batch(["first", "second"])
 
         releases.put_todays(root)
-        self.assertNotEqual(queue.submit("first").result(WAIT_S), VERSION)
-        self.assertEqual(queue.submit("second").result(WAIT_S), VERSION)
-
-    def test_a_node_finds_its_mover(self):
-        source = Path(folder_of(OLD), "raftnet/server/moverprocess.py").read_text()
-        self.assertIn(f'_MODULE = "{moverprocess._MODULE}"', source)
+        (node,) = source.nodes
+        with ThreadPoolExecutor() as executor:
+            move = executor.submit(shards.move, client, [b"jobs"], 2)
+            wait_until(lambda: "the mover failed" in node.log_text(), WAIT_S, "the node warns")
+            node.interrupt()
+            node.start()
+            move.result(WAIT_S)
+        self.assertEqual(shards.where(client, [b"jobs"]), [2])
+        texts = [message.text for message in client.queue("jobs").dequeue_many(10)]
+        self.assertEqual(texts, ["first", "second"])
 
 
 if __name__ == "__main__":

@@ -88,7 +88,7 @@ class OldNodesTest(OlderCase):
         self.assertRegex(done.stderr, r"\A.*upgrade raftnet on all nodes.*\n\Z")
 
 
-@releases.for_each([releases.VERSION_0_2_0, releases.LAST_RELEASE])
+@releases.for_each([releases.VERSION_5, releases.VERSION_0_2_0, releases.VERSION_0_4_0])
 class OldPoolTest(OlderCase):
     """An old pool cannot start today's workers, because their module has another name."""
 
