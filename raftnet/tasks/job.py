@@ -89,12 +89,8 @@ class TaskJob[Result]:
         enqueuing_app = None
         if self._app is not declaring_app:
             enqueuing_app = self._app  # an app is pickled by name too
-        return _unpickle, (
-            declaring_app._task_set.variable_of(task),
-            self.queue,
-            self.id,
-            enqueuing_app,
-        )
+        variable = declaring_app._task_set.variable_of(task)
+        return _unpickle, (variable, self.queue, self.id, enqueuing_app)
 
     def __copy__(self) -> Self:
         return self  # it is immutable
@@ -104,7 +100,7 @@ class TaskJob[Result]:
 
     def state(self) -> str:
         """Return "pending", "done", "failed", or "unknown" if nothing is stored about the job."""
-        return self._client_job(self._app._task_set.connection.client).state()
+        return self._client_job(self._app_connection.client).state()
 
     def result(self, timeout_s: Time | None = None, **unknown: Never) -> Result:
         """Wait for the job and return its result. Raises JobError if the job failed, is unknown, or
@@ -114,40 +110,34 @@ class TaskJob[Result]:
             from raftnet.tasks.integrations import transactions
 
             transactions.refuse_wait(self.queue, self.id, transactions.open_ones())
-        return self._decode_result(
-            self._read_result(self._app._task_set.connection.client, timeout_s)
-        )
+        return self._decode_result(self._read_result(self._app_connection.client, timeout_s))
 
     def progress(self) -> JobProgress:
         """Return the attempt and the last failure of a pending job, whether it is `running`, and
         the `value` of its newest report."""
-        return self._decode_progress(
-            self._client_job(self._app._task_set.connection.client).progress()
-        )
+        return self._decode_progress(self._client_job(self._app_connection.client).progress())
 
     def cancel(self, *, running: bool = False) -> bool:
         """Remove the job's message. Returns False if the job has ended, or is running and `running`
         is false. With `running`, its pool stops it soon, and its children are cancelled too."""
-        return self._client_job(self._app._task_set.connection.client).cancel(running=running)
+        return self._client_job(self._app_connection.client).cancel(running=running)
 
     def send(self, name: str, value: object = None) -> bool:
         """Store an event for the job's `receive`, and wake the job. Returns False if the job has
         ended, already has an event with this name, or has stored that event's timeout."""
-        job = self._client_job(self._app._task_set.connection.client)
+        job = self._client_job(self._app_connection.client)
         return job.send(name, events.encode(name, value, self._is_typed))
 
     async def asend(self, name: str, value: object = None) -> bool:
         """`send` for asyncio."""
         data = events.encode(name, value, self._is_typed)
-        return await self._app._task_set.connection.awaited(
+        return await self._app_connection.awaited(
             lambda client: self._client_job(client).send(name, data)
         )
 
     async def astate(self) -> str:
         """`state` for asyncio."""
-        return await self._app._task_set.connection.awaited(
-            lambda client: self._client_job(client).state()
-        )
+        return await self._app_connection.awaited(lambda client: self._client_job(client).state())
 
     async def aresult(self, timeout_s: Time | None = None, **unknown: Never) -> Result:
         """`result` for asyncio."""
@@ -156,24 +146,22 @@ class TaskJob[Result]:
             from raftnet.tasks.integrations import transactions
 
             refuse_wait = functools.partial(transactions.refuse_wait, self.queue, self.id)
-            await transactions.with_open_ones(
-                refuse_wait, self._app._task_set.connection.is_testing
-            )
-        data = await self._app._task_set.connection.awaited(
+            await transactions.with_open_ones(refuse_wait, self._app_connection.is_testing)
+        data = await self._app_connection.awaited(
             lambda client: self._read_result(client, timeout_s)
         )
         return self._decode_result(data)
 
     async def aprogress(self) -> JobProgress:
         """`progress` for asyncio."""
-        progress = await self._app._task_set.connection.awaited(
+        progress = await self._app_connection.awaited(
             lambda client: self._client_job(client).progress()
         )
         return self._decode_progress(progress)
 
     async def acancel(self, *, running: bool = False) -> bool:
         """`cancel` for asyncio."""
-        return await self._app._task_set.connection.awaited(
+        return await self._app_connection.awaited(
             lambda client: self._client_job(client).cancel(running=running)
         )
 

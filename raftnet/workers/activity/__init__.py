@@ -1,4 +1,4 @@
-"""What workers record about their jobs, and how it is read. None of this does I/O.
+"""Encodes and reads the records that workers keep about their jobs, without I/O.
 
     figures/    counts, durations and running jobs, which pools and Celery's workers publish
     history/    the records of finished jobs
