@@ -19,6 +19,9 @@ _JOBS = "neither a topic nor a long name"
 _KEY = "Idempotency-Key"
 _KEY_NUMBERS = itertools.count(1)
 _PLAIN = r"([0-9]+(\.[0-9]+)?|true|false)?"
+_TIME = r"([0-9.]+(ms|s|m|h|d))+"
+_TIME_ERROR = "is not a duration|is ambiguous|is too long: use|the maximum (delay|time to live)"
+_ZERO_TIME = r"(0+(\.0+)?(ms|s|m|h|d))+"
 _SPELLINGS = {
     "boolean": "(?i)(0|1|true|false|yes|no|on|off)?",
     "integer": r"\+?\d+",
@@ -56,7 +59,10 @@ def filter_failure(_: Any, failure: Any, case: Any, response: Any) -> bool:
     ]
     match type(failure).__name__:
         case "RejectedPositiveData":
-            return not _is_over_byte_limit([values, case.body], response)
+            return not (
+                _is_over_byte_limit([values, case.body], response)
+                or _is_refused_time(case.body, response)
+            )
         case "AcceptedNegativeData":
             schemas = {
                 each.name: each.definition["schema"] for each in case.operation.iter_parameters()
@@ -78,6 +84,16 @@ def _is_over_byte_limit(sent: object, response: Any) -> bool:
         and any(
             len(text) <= int(limit[1]) < len(text.encode(errors="replace")) for text in _texts(sent)
         )
+    )
+
+
+def _is_refused_time(body: object, response: Any) -> bool:
+    """Return whether the error is about a time that was sent as text. Its pattern can express
+    neither the maximum nor that the units must get smaller."""
+    return (
+        response.status_code == 400
+        and re.search(_TIME_ERROR, response.text) is not None
+        and any(re.fullmatch(_TIME, text) for text in _texts(body))
     )
 
 
@@ -113,8 +129,10 @@ def _as_read(value: object) -> object:
     if isinstance(value, list):
         return [_as_read(each) for each in value]
     if isinstance(value, dict):
-        optional = ("delay", "priority", "ttl") if "enqueue" in value else ()
+        optional = ("delay", "keep", "priority", "ttl") if "enqueue" in value else ()
         return {
-            name: _as_read(each) for name, each in value.items() if each or name not in optional
+            name: _as_read(each)
+            for name, each in value.items()
+            if name not in optional or (each and not re.fullmatch(_ZERO_TIME, str(each)))
         }
     return round(value, 3) if isinstance(value, float) and value > 1 else value

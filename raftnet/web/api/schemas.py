@@ -82,12 +82,11 @@ def _word_setting(setting: str) -> Schema:
 
 def _time_schema(longest_ms: int) -> Schema:
     """Return the schema of a time: a number of seconds, or a text such as "5m"."""
-    # The pattern covers only some of the texts that the server accepts: 1 to 59 units, without the
-    # multiples of 10. It does not depend on `longest_ms`.
+    # A pattern cannot express the maximum, so only the server refuses a text that exceeds it.
     return {
         "anyOf": [
             {"type": "number", "minimum": 0, "maximum": longest_ms / 1000},
-            {"type": "string", "pattern": "^[1-5]?[1-9](ms|s|m|h)$"},
+            {"type": "string", "pattern": r"^([0-9]+(\.[0-9]+)?(ms|s|m|h|d)){1,5}$"},
         ]
     }
 

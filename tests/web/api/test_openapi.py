@@ -1,6 +1,7 @@
 """/openapi.json and the tables of the manual. Whether the former is true: .ci/openapi/check.py."""
 
 import json
+import re
 import unittest
 from collections.abc import Iterator
 from typing import Any
@@ -53,6 +54,16 @@ class DocumentTest(unittest.TestCase):
             if parameter.get("allowEmptyValue")
         }
         self.assertEqual(marked, {"current", "lines", "peek", "raw", "running"})
+
+    def test_the_pattern_of_a_time_fits_the_forms_of_the_manual(self) -> None:
+        patterns = set(
+            re.findall(r'"pattern": ("[^"]*ms\|[^"]*")', json.dumps(openapi.document(ROUTES)))
+        )
+        (pattern,) = map(json.loads, patterns)
+        for text in ("10s", "0s", "60s", "250ms", "1h30m", "1.5h", "365d"):
+            self.assertRegex(text, pattern)
+        for text in ("", "s", "-1s", "10x", "soon"):
+            self.assertNotRegex(text, pattern)
 
     def test_a_table(self) -> None:
         async def answer(_: object) -> None: ...
