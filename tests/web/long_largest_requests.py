@@ -1,4 +1,4 @@
-"""The worst requests within the limits of http.md, and how long each holds the web process's loop.
+"""The worst requests within the HTTP limits, and how long each holds the web process's loop.
 
 While a request runs, a second connection keeps asking for an unknown path. The figure is the most
 CPU time that the web process uses between two of those answers, so a thread that holds the GIL
