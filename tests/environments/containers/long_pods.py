@@ -121,6 +121,16 @@ class Pods(unittest.TestCase):
         self.assertRegex(backup.name, r"^(Mon|Tue|Wed|Thu|Fri|Sat|Sun)\.backup$")
         return backup.name
 
+    def replace_web_pod(self, kubectl):
+        """Check that a new web pod starts next to the old one, with the same certificate."""
+        certificate = self.engine.volume("raftnet-web") / "https/cert.pem"
+        old, before = kubectl.pods["raftnet-web"], certificate.read_bytes()
+        kubectl("rollout", "restart", "deployment/raftnet-web")
+        kubectl("rollout", "status", "deployment/raftnet-web")
+        self.assertIsNot(kubectl.pods["raftnet-web"], old)
+        self.assertNotIn("WARNING", kubectl.pods["raftnet-web"].log())
+        self.assertEqual(certificate.read_bytes(), before)
+
     @with_logs
     def test_kubernetes_restarts_and_grows(self):
         kubectl, raftnet, url = self.start_kubernetes()
@@ -138,7 +148,7 @@ class Pods(unittest.TestCase):
         )
         self.assertEqual(numbers_in(raftnet("dequeue", "-q", "orders", "-n", "10000")), orders)
         self.back_up(kubectl)
-        kubectl.wait_ready("raftnet-web")
+        self.replace_web_pod(kubectl)
         self.check_web_and_pool(pods["raftnet-web"], "raftnet-web", url, pods["raftnet-worker"])
         self.assertEqual(kubectl.restarts, [])
         for pod in reversed(pods.values()):

@@ -137,7 +137,9 @@ class Kubernetes:
                 self._objects[name]["template"]["spec"]["restartedAt"] = time.monotonic()
             case ["rollout", "status", "statefulset/raftnet"]:
                 self._roll_out()
-            case ["rollout", "status", name] | ["wait", "--for", "condition=Ready", name, *_]:
+            case ["rollout", "status", name]:
+                self._roll_out_deployment(name.partition("/")[2])
+            case ["wait", "--for", "condition=Ready", name, *_]:
                 self.wait_ready(name.partition("/")[2])
             case ["scale", name, "--replicas", count]:
                 self._objects[name]["replicas"] = int(count)
@@ -200,6 +202,18 @@ class Kubernetes:
             assert self.pods[name].host.address in self._engine.names.values(), (
                 f"{name} is ready while DNS still has its old address"
             )
+
+    def _roll_out_deployment(self, name):
+        """Replace an outdated pod. The old one stops only when the new one is ready."""
+        deployment, old = self._objects[f"deployment/{name}"], self.pods[name]
+        if self._specs[name] != deployment["template"]["spec"]:
+            assert deployment["strategy"]["rollingUpdate"]["maxUnavailable"] == 0
+            new = self._start(name, deployment["template"]["spec"])
+            self.wait_ready(name)
+            assert old.process.poll() is None, old.log()
+            self._engine.publish({name: new.host.address})
+            old.stop()
+        self.wait_ready(name)
 
     def _start_node(self, name):
         """Start a pod of the StatefulSet, and return its record for DNS."""

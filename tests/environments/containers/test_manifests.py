@@ -6,6 +6,7 @@ import sys
 import unittest
 
 from raftnet.cli.commands import ready
+from raftnet.web.http.limits import Limits
 from tests.environments.containers import yamlsubset
 from tests.environments.containers.containers import DEPLOY
 
@@ -45,6 +46,29 @@ class Manifests(unittest.TestCase):
             self.assertEqual(
                 [name for name in labels if selector <= labels[name].items()], [service]
             )
+
+    def test_the_new_web_pod_starts_before_the_old_one_stops(self):
+        web = OBJECTS["Deployment", "raftnet-web"]
+        self.assertEqual(
+            web["strategy"],
+            {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}},
+        )
+        pod = web["template"]["spec"]
+        (container,) = pod["containers"]
+        self.assertIn("readinessProbe", container)
+        program, seconds = container["lifecycle"]["preStop"]["exec"]["command"]
+        self.assertEqual(program, "sleep")
+        stop_s = 3 * Limits().stop_s  # for requests, then connections, then acknowledgements
+        self.assertGreaterEqual(pod["terminationGracePeriodSeconds"], int(seconds) + stop_s)
+
+    def test_both_web_pods_run_on_the_machine_of_their_volume(self):
+        """On another machine, the new pod would wait for the volume for ever."""
+        web = OBJECTS["Deployment", "raftnet-web"]
+        affinity = web["template"]["spec"]["affinity"]["podAffinity"]
+        self.assertEqual(
+            affinity["requiredDuringSchedulingIgnoredDuringExecution"],
+            [{"topologyKey": "kubernetes.io/hostname", "labelSelector": web["selector"]}],
+        )
 
     def test_only_readiness_depends_on_the_other_nodes(self):
         (node,) = PODS[0]["containers"]

@@ -8,7 +8,8 @@ spec:
   ports:
     - {name: https, port: 8080}
 ---
-# It keeps the self-signed certificate and the dashboard's plots.
+# It keeps the self-signed certificate. The dashboard's plots are not on it, because the old pod
+# would still hold their file's lock when the new pod starts.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -24,14 +25,22 @@ metadata:
   name: raftnet-web
 spec:
   replicas: 1
-  strategy: {type: Recreate}            # only one pod can have the volume
+  strategy:                             # the old pod serves until the new one is ready
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   selector:
     matchLabels: {app: raftnet-web}
   template:
     metadata:
       labels: {app: raftnet-web}
     spec:
-      terminationGracePeriodSeconds: 15
+      affinity:                         # two pods can share the volume only on one machine
+        podAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app: raftnet-web}
+      terminationGracePeriodSeconds: 20
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -43,7 +52,7 @@ spec:
       containers:
         - name: web
           image: raftnet
-          args: [web, --listen, "0.0.0.0:8080", --https, /data/https, --plots, /data/plots,
+          args: [web, --listen, "0.0.0.0:8080", --https, /data/https, --plots, /tmp/plots,
                  --allowed-host, raftnet-web, --allowed-host, "raftnet-web.$(NAMESPACE).svc"]
           env:
             - name: NAMESPACE
@@ -54,6 +63,9 @@ spec:
                 secretKeyRef: {name: raftnet-tokens, key: web}
           ports:
             - {name: https, containerPort: 8080}
+          lifecycle:
+            preStop:                    # serve until the Service sends no more connections here
+              exec: {command: [sleep, "5"]}
           livenessProbe:
             tcpSocket: {port: 8080}
             timeoutSeconds: 5
