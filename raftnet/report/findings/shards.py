@@ -145,7 +145,7 @@ def of_shard(number: int, findings: list[Finding]) -> list[Finding]:
     recovery = (
         f". If shard {number} is lost for good, restore its backup, or give up its data with "
         f'`raftnet shards remove {number} --accept-loss`. See "A shard that is lost for good" in '
-        f"{page_path('troubleshooting/recovery.md')}"
+        f"{page_path('operating/shards.md')}"
     )
     labelled = []
     for finding in findings:
