@@ -37,6 +37,51 @@ LOGINS = {
     "PASSWORDS": '{"ada@example.com": "a", "bob@example.com": "b"}',
     "WEBHOOK_SECRET": "right",
 }
+# Tests for pytest that the pages only describe.
+FILES["test_shop.py"] = """\
+# test_shop.py
+from unittest.mock import MagicMock, patch
+from fastapi.testclient import TestClient
+from PIL import Image
+from shop import api, app, thumbnail
+
+def test_an_order_is_mailed_although_the_first_attempt_fails(monkeypatch):
+    monkeypatch.setenv("PASSWORDS", '{"ada@example.com": "a", "bob@example.com": "b"}')
+    with (app.testing() as cluster, TestClient(api) as web, patch("httpx.get") as get,
+          patch("smtplib.SMTP", side_effect=[OSError, smtp := MagicMock()])):
+        get().raise_for_status().text = "1.10"
+        id = web.post("/orders", json=[1, 2, 3], auth=("ada@example.com", "a")).json()
+        cluster.run("1m", raises=False)
+        assert web.get(f"/orders/{id}", auth=("ada@example.com", "a")).json() == "3.30"
+        assert web.get(f"/orders/{id}", auth=("bob@example.com", "b")).status_code == 404
+        assert "Total: 3.30" in smtp.__enter__().sendmail.call_args.args[2]
+
+def test_thumbnail(tmp_path):
+    Image.new("RGB", (800, 400)).save(tmp_path / "cat.png")
+    assert Image.open(thumbnail(tmp_path / "cat.png")).size == (200, 100)
+"""
+FILES["test_trial_billing.py"] = """\
+# test_trial_billing.py
+from raftnet import App
+from trials import app
+
+billing = App("billing")
+
+@billing.task
+def charge(customer: str) -> None: ...
+
+def test_a_charge_is_only_queued():
+    with app.testing() as cluster:
+        charge.enqueue("ada")
+        cluster.run()
+        assert cluster.queued() == [charge.bind("ada")]
+
+def test_a_charge_runs():
+    with app.testing(), billing.testing() as billing_cluster:
+        charge.enqueue("ada")
+        billing_cluster.run()
+        assert billing_cluster.done() == [charge.bind("ada")]
+"""
 ORDER = """
 import httpx, pathlib, shop, sys
 from PIL import Image

@@ -25,6 +25,15 @@ WORK = (os.path.join(ROOT, "mqclient.py"), "work")
 JOBS, CONCURRENCY = 200, 20  # httpx keeps at most 20 connections alive
 COMMAND = "shop/management/commands/bill.py"
 SETUP = ', setup="django:setup"'
+COMMAND_SOURCE = """
+from django.core.management.base import BaseCommand
+from raftnet import Client
+from shop.jobs import bill
+
+class Command(BaseCommand):
+    def handle(self, **options):
+        Client().queue("bills").work(bill, setup="django:setup")
+"""
 MODELS = """
 from django.db import models
 
@@ -136,8 +145,8 @@ class DjangoTest(ProjectCase):
         )
 
     def write_command(self, setup):
-        self.assertIn(SETUP, example(COMMAND))
-        self.write(COMMAND, example(COMMAND).replace(SETUP, setup))
+        self.assertIn(SETUP, COMMAND_SOURCE)
+        self.write(COMMAND, COMMAND_SOURCE.replace(SETUP, setup))
 
     def check_command(self, setup):
         self.write_command(setup)
