@@ -1,6 +1,6 @@
 """The converters that choose between alternatives: unions and literals.
 
-`conversion.py` defines the terms, and tasks/values.md has the order in which members are tried.
+`conversion.py` defines the terms, and task-messages.md has the order in which members are tried.
 """
 
 import functools

@@ -3,9 +3,9 @@
 Rules: only addresses are changed, and where something lies. Where a page begins with other commands
 than those that start nodes, a cluster of three runs at the addresses that mqclient.py asks by
 itself, and the first one leads. Nodes and local clusters go on beside what follows, each as in a
-terminal of its own, to the end of the page or to a line `^C`. PID is the process of the first node,
-as the local cluster shows it. `systemctl` starts and stops what the page's units say. Each host has
-a /var/lib of its own, and all share one /etc. Every variable that a page sets is exported.
+terminal of its own, to the end of the page or to a line `^C`. `systemctl` starts and stops what the
+page's units say. Each host has a /var/lib of its own, and all share one /etc. Every variable that a
+page sets is exported.
 """
 
 import contextlib
@@ -102,7 +102,6 @@ class Terminal(contextlib.ExitStack):
         super().__init__()
         self.folder = self.enter_context(tempfile.TemporaryDirectory(prefix="raftnet-"))
         self._addresses = addresses.Addresses()
-        self._shown = ""  # by all commands
         self._unready: list[tuple[str, list[str]]] = []  # new nodes, and their secret files
         self._client: Client | None = None
         self._names: dict[str, object] = {}  # of the page's Python
@@ -171,7 +170,6 @@ class Terminal(contextlib.ExitStack):
         came = self._addresses.theirs(_PROGRESS.sub("", came))
         if "mqclient.py" not in step.command:  # an installed raftnet signs with that name
             came = re.sub(r"(?m)^mqclient: ", "raftnet: ", came)
-        self._shown += came
         if status != step.status:
             raise DocumentError(f"{where}\n$ {step.command}\nexit status {status}:\n{came}")
         if step.shown is not None and not blocks.comes(came, step.shown):
@@ -260,8 +258,6 @@ class Terminal(contextlib.ExitStack):
     def _words(self, command: str) -> list[str]:
         """Without a shell where none is needed: that is quicker (tests/support/forks.py)."""
         cluster = _CLUSTER.match(command)
-        if command.endswith(" PID"):
-            command = command.replace("PID", self._pid_of(DEFAULTS[0]))
         plain = self._addresses.ours(_IGNORED_END.sub("", command))
         plain = plain.replace("/var/lib/", self._host(command)).replace("/etc/", f"{self._etc}/")
         plain = plain.replace("$NODES", self._environment.get("NODES", "$NODES"))
@@ -278,9 +274,6 @@ class Terminal(contextlib.ExitStack):
         folder = os.path.join(self.folder, self._machine, "")
         os.makedirs(folder, exist_ok=True)
         return folder
-
-    def _pid_of(self, address: str) -> str:
-        return re.findall(rf"{address}\b.* pid (\d+)", self._shown)[-1]
 
     # --- nodes
 
