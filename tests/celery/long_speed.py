@@ -1,4 +1,4 @@
-"""Celery on three nodes, beside Celery on one Redis that syncs each write (benchmarks.md, Celery).
+"""Celery on three nodes, beside Celery on one Redis that syncs each write (speed.md, Celery).
 
     python -m tests.celery.long_speed [--runs N] [--tasks N] [--concurrency N]
 

@@ -1,4 +1,4 @@
-"""The result of the comparison as Markdown tables, which benchmarks.md shows."""
+"""The result of the comparison as Markdown tables, which speed.md shows."""
 
 import statistics
 from collections.abc import Iterable, Iterator
