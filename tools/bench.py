@@ -67,9 +67,9 @@ workloads:
               and on request task, task-keep (which stores results), and
               celery, dramatiq and huey, which need Redis
   tasks       tasks and workflows with stored results; the kinds are empty,
-              blocking, threads, flows, steps, large-steps and fan-out; add
-              :auto for --prefetch auto, or :celery, :dramatiq or :dbos for
-              another system; `--kinds all` runs every combination
+              lone, blocking, threads, flows, steps, large-steps and fan-out;
+              add :auto for --prefetch auto, or :celery, :dramatiq or :dbos
+              for another system; `--kinds all` runs every combination
   backlog     fill one queue, restart a node and drain the queue; reports
               memory, disk space and times; the kinds are plain and ttl
   snapshots   fixed amounts of work, with the snapshots that they cause; the
