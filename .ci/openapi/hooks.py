@@ -20,6 +20,7 @@ _KEY = "Idempotency-Key"
 _KEY_NUMBERS = itertools.count(1)
 _PLAIN = r"([0-9]+(\.[0-9]+)?|true|false)?"
 _TIME = r"([0-9.]+(ms|s|m|h|d))+"
+_SIMPLE_TIME = r"[0-9]{1,2}(ms|s|m|h)"  # within every limit, so it must be accepted
 _TIME_ERROR = "is not a duration|is ambiguous|is too long: use|the maximum (delay|time to live)"
 _ZERO_TIME = r"(0+(\.0+)?(ms|s|m|h|d))+"
 _SPELLINGS = {
@@ -90,10 +91,11 @@ def _is_over_byte_limit(sent: object, response: Any) -> bool:
 def _is_refused_time(body: object, response: Any) -> bool:
     """Return whether the error is about a time that was sent as text. Its pattern can express
     neither the maximum nor that the units must get smaller."""
+    times = [text for text in _texts(body) if re.fullmatch(_TIME, text)]
     return (
         response.status_code == 400
         and re.search(_TIME_ERROR, response.text) is not None
-        and any(re.fullmatch(_TIME, text) for text in _texts(body))
+        and not all(re.fullmatch(_SIMPLE_TIME, time) for time in times)
     )
 
 
@@ -133,6 +135,10 @@ def _as_read(value: object) -> object:
         return {
             name: _as_read(each)
             for name, each in value.items()
-            if name not in optional or (each and not re.fullmatch(_ZERO_TIME, str(each)))
+            if not (name in optional and _is_empty(each))
         }
     return round(value, 3) if isinstance(value, float) and value > 1 else value
+
+
+def _is_empty(option: object) -> bool:
+    return not option or re.fullmatch(_ZERO_TIME, str(option)) is not None

@@ -42,7 +42,8 @@ from tools.processes import ROOT
 LIMIT_S = 1.0
 PAGE = Path(ROOT, "raftnet/docs/internals/benchmarks.md")
 SECTION = PAGE.read_text("utf-8").partition("## Slow requests\n")[2]
-LISTED = re.findall(r"(?m)^\| (.+?) \|", SECTION.partition("---|\n")[2].partition("\n\n")[0])
+FIRST_COLUMN = re.findall(r"(?m)^\| (.+?) \|", SECTION.partition("\n## ")[0])
+LISTED = FIRST_COLUMN[1:]  # without its heading
 LIMITS = MachineConfig()
 ROOM = WireConfig().request_bytes_max - requests.REQUEST_HEAD_BYTES
 MOVE_BYTES = 16 * MIB  # the default of --max-size

@@ -32,7 +32,7 @@ from shop.jobs import bill
 
 class Command(BaseCommand):
     def handle(self, **options):
-        Client().queue("bills").work(bill, setup="django:setup")
+        Client().queue("bills").work(bill{setup})
 """
 MODELS = """
 from django.db import models
@@ -145,8 +145,7 @@ class DjangoTest(ProjectCase):
         )
 
     def write_command(self, setup):
-        self.assertIn(SETUP, COMMAND_SOURCE)
-        self.write(COMMAND, COMMAND_SOURCE.replace(SETUP, setup))
+        self.write(COMMAND, COMMAND_SOURCE.format(setup=setup))
 
     def check_command(self, setup):
         self.write_command(setup)
